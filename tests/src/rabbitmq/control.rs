@@ -136,6 +136,15 @@ impl Broker {
             .current_dir(self.directory());
         command
     }
+
+    /// Lets new quorum queues offer an unconfirmed dead letter again after `delay`, instead of
+    /// three minutes. It holds until the node stops.
+    pub async fn repeat_dead_letters_after(&self, delay: Duration) {
+        let setting: &str = "dead_letter_worker_publisher_confirm_timeout";
+        let millis: u128 = delay.as_millis();
+        self.eval(&format!("application:set_env(rabbit, {setting}, {millis})"))
+            .await;
+    }
 }
 
 async fn run(mut command: Command, input: &str, name: String) -> Result<String, ControlError> {

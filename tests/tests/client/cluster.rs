@@ -3,12 +3,15 @@
 //! `AMQP_CLUSTER_OUTAGE_SECONDS` (default 10) says for how long a queue has no majority. RabbitMQ
 //! needs 65 seconds to answer with an error.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use amqp_client::client::Item;
+use amqp_client::client::{Delivery, FailureReason, Item};
 use amqp_client::{Connection, Consume, QueueDeclare, QueueType, Topology};
+use amqp_test_support::wait;
 use amqp_tests::proxy::Ending;
 use amqp_tests::{Cluster, Proxy, Version};
+use tokio::sync::watch;
 
 use crate::consuming::queue::{Queue, ack};
 use crate::load::number;
@@ -134,4 +137,107 @@ async fn a_cancelled_consumer_of_a_lost_node_keeps_its_messages_on_v4_0() {
 
     cluster.move_leader("/", "q", 2).await;
     assert_eq!(next(&mut subscription).await.body(), b"held");
+}
+
+/// `rabbit_fifo_dlx_worker` does not notice that its target is back. It waits for its own timer.
+#[tokio::test]
+async fn a_retry_outlasts_the_outage_of_a_classic_queue_on_v4_0() {
+    let cluster = Cluster::start(Version::V4_0).await;
+    let [home, other, _] = cluster.nodes();
+    for node in cluster.nodes() {
+        node.repeat_dead_letters_after(Duration::from_millis(500))
+            .await;
+    }
+    let owner = connect(options(home.address())).await;
+    let topology = Topology::new().queue(QueueDeclare::new("q").durable());
+    owner.declare(topology).await.unwrap();
+    let client = connect(options(other.address())).await;
+    let publisher = client.publisher();
+    publisher.publish("", "q", message("tea")).await.unwrap();
+
+    let (attempt, fail) = (watch::Sender::new(0), watch::Sender::new(false));
+    let (mut attempts, may_fail) = (attempt.subscribe(), fail.subscribe());
+    let handle = move |delivery: Arc<Delivery>| {
+        attempt.send_replace(delivery.attempt());
+        let mut may_fail = may_fail.clone();
+        async move {
+            may_fail.wait_for(|may| *may).await.unwrap();
+            Err::<(), _>("no")
+        }
+    };
+    let outage = async {
+        let forwarders =
+            "[Pid || {_, Pid, _, _} <- supervisor:which_children(rabbit_fifo_dlx_sup)]";
+        let each_forwarder = async |call| {
+            other
+                .eval(&format!("[{call} || Pid <- {forwarders}]"))
+                .await
+        };
+        wait::until("the retry queue", async || {
+            each_forwarder("sys:suspend(Pid)").await == "[ok]"
+        })
+        .await;
+        fail.send_replace(true);
+        let due = "{ok, #{machine := Machine}, _} = ra:member_overview({'%2F_q.retry', node()}), \
+                   maps:get(num_discard_checked_out, Machine)";
+        wait::until("the retry", async || other.eval(due).await == "1").await;
+        home.stop().await;
+        each_forwarder("sys:resume(Pid)").await;
+        home.start_again().await;
+        let retry = attempts.wait_for(|attempt| *attempt == 2);
+        soon("the second attempt", retry).await.unwrap();
+    };
+    let worker = client.worker("q").retries(1, Duration::from_millis(10));
+    worker.run(handle, outage).await.unwrap();
+}
+
+/// `rabbit_quorum_queue:start_cluster` first stores the queue, and then starts its members. If that
+/// fails in a partition, it deletes the queue only on its own side.
+#[tokio::test]
+async fn a_partition_leaves_a_new_quorum_queue_without_members_on_v4_0() {
+    let cluster = Cluster::start(Version::V4_0).await;
+    let [first, second, third] = cluster.nodes();
+    let on_others = async |call| tokio::join!(second.eval(call), third.eval(call));
+    // The requests to start a member get lost, as they do when the partition begins just then.
+    on_others(
+        "persistent_term:put(starter, whereis(ra_server_sup_sup)), unregister(ra_server_sup_sup), \
+         register(ra_server_sup_sup, spawn(timer, sleep, [infinity]))",
+    )
+    .await;
+    let uri = format!("amqp://{}", first.address());
+    let connection = Connection::open(uri.as_str()).await.unwrap();
+    let channel = connection.open_channel().await.unwrap();
+    let partition = async {
+        let is_stored = async || second.eval("rabbit_amqqueue:count()").await == "1";
+        wait::until("the queue", is_stored).await;
+        cluster.cut_off(0).await;
+    };
+    let (declared, ()) = tokio::join!(channel.queue_declare(quorum("q")), partition);
+    declared.unwrap_err();
+    on_others(
+        "unregister(ra_server_sup_sup), register(ra_server_sup_sup, persistent_term:get(starter))",
+    )
+    .await;
+    first.restart().await;
+    cluster.until_whole().await;
+
+    let client = connect(options(first.address())).await;
+    client
+        .declare(Topology::new().queue(quorum("q")))
+        .await
+        .unwrap();
+    let publisher = client.publisher().deadline(Duration::from_secs(10));
+    let failure = publisher
+        .publish("", "q", message("tea"))
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(failure.reason, FailureReason::Unknown(_)),
+        "{failure}"
+    );
+
+    first.ctl(&["delete_queue", "q"]).await;
+    let publisher = client.publisher();
+    let is_repaired = async || publisher.publish("", "q", message("tea")).await.is_ok();
+    wait::until("the new queue", is_repaired).await;
 }

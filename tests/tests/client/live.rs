@@ -163,7 +163,7 @@ async fn a_worker_retries_a_message_that_has_expired_in_its_queue_on_v3_10() {
 #[tokio::test]
 async fn a_worker_retries_a_message_although_its_queue_is_full_on_v3_10() {
     let (node, client) = node(Version::V3_10).await;
-    node.eval("application:set_env(rabbit, dead_letter_worker_publisher_confirm_timeout, 500)")
+    node.repeat_dead_letters_after(Duration::from_millis(500))
         .await;
     let queue = QueueDeclare::new("small")
         .durable()

@@ -7,6 +7,7 @@
 mod control;
 mod debts;
 mod lane;
+mod members;
 mod pauses;
 mod reading;
 mod steady;
@@ -23,6 +24,7 @@ use tokio::sync::watch;
 use crate::outage::{Node, Outage, Phase, Trouble};
 use crate::seed::{self, Seed};
 use crate::summary::Summary;
+use crate::verdict::Finding;
 use crate::{client, node};
 use pauses::Pauses;
 use steady::Role;
@@ -48,6 +50,9 @@ pub(crate) async fn run(version: Version, duration: Duration, chosen: Option<u64
         let seeds = round(&cluster, number, shortest_outage, &pauses).await;
         for seed in &seeds {
             summary.add("", seed);
+            if let Some(Finding::Fault { .. }) = seed.verdict.finding() {
+                println!("{}", members::describe(&cluster, &seed.vhost).await);
+            }
         }
         if Instant::now() >= end && !summary.needs_more_seeds() {
             break;

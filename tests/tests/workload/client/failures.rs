@@ -50,13 +50,13 @@ impl History {
         receiver: Option<ReaderId>,
     ) -> Option<ReaderId> {
         let holders = message.last_holders();
-        let since = message.seen.filter(|_| message.copies == 1);
+        let since = message.seen.filter(|_| message.copies.len() == 1);
         let holders_that_ended = holders
             .iter()
             .copied()
             .filter(|id| self.fails_held(&self.readers[*id], message));
         // The last holder can be sent the message anew only after it has given the message back.
-        let was_given_back = message.copies > 1 || explained(message) > message.failures;
+        let was_given_back = message.copies.len() > 1 || explained(message) > message.failures;
         let others = (0..self.readers.len())
             .filter(|id| self.readers[*id].queue == queue.name && Some(*id) != receiver)
             .filter(|id| was_given_back || !holders.contains(id))

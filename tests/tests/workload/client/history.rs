@@ -91,8 +91,8 @@ pub(super) enum Settlements {
 /// What has happened to one message.
 #[derive(Debug, Default)]
 pub(super) struct Journey {
-    /// How often it was published, to its own queue or to a retry queue.
-    pub(super) copies: usize,
+    /// Where each copy was published: to its own queue, or to a retry queue.
+    pub(super) copies: Vec<String>,
     /// The reader of each delivery.
     pub(super) holders: Vec<ReaderId>,
     /// When it last passed the proxy.
@@ -116,7 +116,7 @@ pub(super) struct Journey {
 impl Journey {
     /// The reader that had it last. Copies have the same id, so with copies it can be any holder.
     pub(super) fn last_holders(&self) -> &[ReaderId] {
-        match self.copies {
+        match self.copies.len() {
             1 => &self.holders[self.holders.len().saturating_sub(1)..],
             _ => &self.holders,
         }
@@ -157,7 +157,7 @@ impl History {
             .filter(|holder| self.is_cut(holder) || self.may_outrun_acks(queue, holder))
             .count();
         let lost_acks = lost_acks + usize::from(self.met_outage(&queue.name));
-        if queue.kind == Kind::Stream || message.removals <= message.copies + lost_acks {
+        if queue.kind == Kind::Stream || message.removals <= message.copies.len() + lost_acks {
             return Ok(());
         }
         if queue.kind == Kind::Quorum {

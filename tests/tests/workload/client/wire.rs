@@ -179,11 +179,12 @@ impl Wire {
     fn publish(&mut self, history: &mut History, header: &OwnedFrame) -> Result<(), Error> {
         let id = message_id(&properties(header));
         let message = history.message(id);
-        message.copies += 1;
+        let routing_key = &self.channels[&header.channel].routing_key;
+        message.copies.push(routing_key.clone());
         message.seen = Some(Instant::now());
         let queue = history.ledger.queue_of(id).name;
-        let is_repeated = self.channels[&header.channel].routing_key == queue
-            && self.published.insert(id, header.channel).is_some();
+        let is_repeated =
+            *routing_key == queue && self.published.insert(id, header.channel).is_some();
         ensure(!is_repeated || history.was_deleted(&queue), || {
             format!("message {id} for {queue} is published twice on one connection")
         })

@@ -7,6 +7,7 @@ use amqp_tests::{Cluster, Version};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use super::members;
 use crate::node;
 use crate::outage::{Outage, Phase, Trouble};
 
@@ -78,7 +79,10 @@ async fn come_back(cluster: &Cluster, outage: &Outage) {
         // Only a restart mends a split Mnesia.
         Trouble::CutOff => {
             victim.kill().await;
+            let broken = members::never_started(cluster, outage.victim).await;
             node::start_again(victim).await;
+            println!("deleting the quorum queues that never started: {broken}");
+            members::delete(cluster, &broken).await;
         }
         Trouble::Freeze => victim.resume(),
         Trouble::Maintenance => cluster.revive(outage.victim).await,

@@ -1,0 +1,42 @@
+//! What the nodes themselves say about their members of quorum queues.
+
+use amqp_tests::Cluster;
+
+/// For each node, the leader and the messages that its member of each quorum queue knows of.
+pub(super) async fn describe(cluster: &Cluster, vhost: &str) -> String {
+    let question = format!(
+        r#"[{{Name, case catch ra:member_overview({{Name, node()}}) of
+                {{ok, #{{machine := Machine}} = Member, _}} -> {{
+                    maps:get(leader_id, Member, no_leader),
+                    maps:with([num_messages, num_checked_out, num_discard_checked_out], Machine)}};
+                Error -> Error
+            end}} || Queue <- rabbit_amqqueue:list(<<"{vhost}">>),
+                     {{Name, _}} <- [amqqueue:get_pid(Queue)]]"#
+    );
+    let mut text = String::new();
+    for (number, node) in cluster.nodes().iter().enumerate() {
+        text += &format!("node {number}: {}\n", node.eval(&question).await);
+    }
+    text
+}
+
+/// The quorum queues that the stopped node `victim` has stored, but that never held an election.
+/// The result is an Erlang list.
+pub(super) async fn never_started(cluster: &Cluster, victim: usize) -> String {
+    let question = "HasVoted = fun(Member) -> case catch ra:member_overview(Member) of \
+            {ok, #{current_term := Term}, _} -> Term > 0; Other -> Other =/= {error, noproc} end end, \
+        Running = rabbit_nodes:list_running(), \
+        [amqqueue:get_name(Queue) || Queue <- rabbit_amqqueue:list(), \
+            {Name, Leader} <- [amqqueue:get_pid(Queue)], not lists:member(Leader, Running), \
+            not lists:any(HasVoted, [{Name, Node} || Node <- Running])]";
+    cluster.node((victim + 1) % 3).eval(question).await
+}
+
+/// Deletes the queues of an Erlang list.
+pub(super) async fn delete(cluster: &Cluster, queues: &str) {
+    let deletion = format!(
+        r#"[rabbit_amqqueue:delete(Queue, false, false, <<"guest">>)
+            || Name <- {queues}, {{ok, Queue}} <- [rabbit_amqqueue:lookup(Name)]]"#
+    );
+    cluster.node(0).eval(&deletion).await;
+}
