@@ -84,9 +84,10 @@ pub enum ClientEvent {
     /// - Unread messages have gone back to a quorum queue, and have reached its delivery limit.
     /// - The retention of a stream has removed unread messages.
     /// - A worker on a stream has stopped, and could not park a failed message.
+    /// - A retry queue or parked queue that a worker has declared has vanished.
     #[non_exhaustive]
     MessagesLost {
-        /// The queue of the subscription.
+        /// The queue of the subscription, or the one that has vanished.
         queue: ShortStr<'static>,
         /// The number of messages. `None` if the broker may have removed some, and does not say how many.
         /// For a stream this is an upper bound: it counts offsets, and some hold the broker's own records.
@@ -150,7 +151,7 @@ impl ClientEvent {
             }
             ClientEvent::Closed => tracing::info!("the client is closed"),
             ClientEvent::MessagesLost { queue, count } => {
-                tracing::warn!(queue = %OneLine(queue), count, "a subscription has lost messages");
+                tracing::warn!(queue = %OneLine(queue), count, "a subscription has lost messages, or may have");
             }
             ClientEvent::MessageTooLarge { queue, message } => {
                 tracing::warn!(queue = %OneLine(queue), error = %message, "a delivery was skipped");

@@ -31,8 +31,8 @@ pub(super) struct Parts {
 impl Parts {
     pub(super) fn new(options: ClientOptions) -> Self {
         let connections = Arc::new(Connections::new(options.clone()));
-        let topology = Arc::new(Writer::new(connections.clone()));
         let recorder = Arc::new(Recorder::new());
+        let topology = Arc::new(Writer::new(connections.clone(), recorder.clone()));
         let consume = Arc::new(ConsumeState {
             options,
             connections: connections.clone(),

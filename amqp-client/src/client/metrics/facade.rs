@@ -63,7 +63,7 @@ const COUNTERS: [MetricDefinition<u64>; 6] = [
     (
         "amqp_client.losses",
         Unit::Count,
-        "Times that a subscription has lost messages",
+        "Times that a subscription or worker has lost messages, or may have",
         |it| it.losses,
     ),
     (

@@ -14,7 +14,7 @@ use crate::client::broker_errors::is_down_or_silent;
 use crate::client::consume::delivery::Delivery;
 use crate::client::publish::failure::FailureReason;
 use crate::client::publish::publisher::Publisher;
-use crate::client::topology::description::Topology;
+use crate::client::topology::description::Role;
 use crate::client::topology::undeclared::TopologyError;
 use crate::client::worker::existing::{self, Presence};
 use crate::client::worker::handling::{self, Handling};
@@ -123,7 +123,7 @@ impl Server {
         let queue = QueueDeclare::new(&handling.queue)
             .durable()
             .expires(QUEUE_EXPIRES);
-        let declared = existing::declare(&client.consume, queue, Topology::queue_of_any_kind).await;
+        let declared = existing::declare(&client.consume, queue, Role::Requests).await;
         if let Presence::Missing(refusal) =
             declared.map_err(|error| with_remedy(error, &handling.queue))?
         {

@@ -55,10 +55,19 @@ pub(in crate::client) enum Item {
         /// The name of the queue in this client.
         local: ShortStr<'static>,
         declare: QueueDeclare,
-        /// Whether a queue of this name with other arguments counts as restored.
-        may_differ: bool,
+        role: Role,
     },
     Binding(Binding),
+}
+
+/// What a queue is for.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(in crate::client) enum Role {
+    Application,
+    /// The queue of a server, which is meant to expire.
+    Requests,
+    Retries,
+    Parked,
 }
 
 /// What the declaration of a queue shows. A policy may add to it. The default is for a queue that is not in the topology.
@@ -116,21 +125,15 @@ impl Topology {
 
     /// Adds a queue. To let the server choose the name, use [`server_named_queue`](Self::server_named_queue).
     pub fn queue(self, declare: QueueDeclare) -> Self {
-        let local = declare.method.queue.clone();
-        self.with(Item::Queue {
-            local,
-            declare,
-            may_differ: false,
-        })
+        self.queue_for(Role::Application, declare)
     }
 
-    /// Adds a queue that others may later replace with one that has other arguments.
-    pub(in crate::client) fn queue_of_any_kind(self, declare: QueueDeclare) -> Self {
+    pub(in crate::client) fn queue_for(self, role: Role, declare: QueueDeclare) -> Self {
         let local: ShortStr<'static> = declare.method.queue.clone();
         self.with(Item::Queue {
             local,
             declare,
-            may_differ: true,
+            role,
         })
     }
 
@@ -147,7 +150,7 @@ impl Topology {
         self.with(Item::Queue {
             local,
             declare,
-            may_differ: false,
+            role: Role::Application,
         })
     }
 
@@ -205,7 +208,7 @@ impl Item {
             Item::Queue { local, declare, .. } => Some(Item::Queue {
                 local: local.clone(),
                 declare: declare.clone().passive(),
-                may_differ: false,
+                role: Role::Application,
             }),
             Item::Binding(_) => None,
         }
@@ -228,8 +231,20 @@ impl Item {
         }
     }
 
+    fn role(&self) -> Option<Role> {
+        match self {
+            Item::Queue { role, .. } => Some(*role),
+            Item::Exchange(_) | Item::Binding(_) => None,
+        }
+    }
+
+    /// Whether a queue of this name with other arguments counts as restored.
     pub(super) fn may_differ(&self) -> bool {
-        matches!(self, Item::Queue { may_differ, .. } if *may_differ)
+        matches!(self.role(), Some(Role::Requests | Role::Parked))
+    }
+
+    pub(super) fn keeps_failed_messages(&self) -> bool {
+        matches!(self.role(), Some(Role::Retries | Role::Parked))
     }
 
     pub(super) fn is_stream(&self) -> bool {

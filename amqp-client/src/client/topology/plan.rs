@@ -16,7 +16,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use amqp_codec::MethodId;
+use amqp_codec::{MethodId, ShortStr};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -45,6 +45,8 @@ pub(super) enum Effect {
     Report(oneshot::Sender<Report>, Report),
     Event(ClientEvent),
     StillMissing(NotDeclared),
+    /// A queue for failed messages is gone.
+    Vanished(ShortStr<'static>),
 }
 
 pub(super) struct Plan {

@@ -44,6 +44,16 @@ pub(super) struct Node {
     pub(super) next_check: Option<Instant>,
     /// For a queue with `reject-publish`, whether a transaction has published towards it.
     pub(super) is_used_in_transaction: bool,
+    pub(super) failed_messages: FailedMessages,
+}
+
+/// Whether a queue may have the only copies of a worker's failed messages.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum FailedMessages {
+    Never,
+    Kept,
+    /// The queue has vanished, that is reported, and it is not declared again yet.
+    Lost,
 }
 
 impl Record {
@@ -121,6 +131,9 @@ impl Record {
         self.has_rejecting |= item.facts().is_some_and(|facts| facts.rejects_publish);
         self.has_server_named |= item.is_server_named();
         self.has_delayed |= item.delays_messages();
+        // The application may declare a worker's queue too.
+        let keeps_failed: bool = item.keeps_failed_messages()
+            || old.is_some_and(|old| old.failed_messages != FailedMessages::Never);
         let node = Node {
             item: item.clone(),
             name,
@@ -129,6 +142,10 @@ impl Record {
             expires_at: old.and_then(|old| old.expires_at),
             next_check: old.and_then(|old| old.next_check),
             is_used_in_transaction: old.is_some_and(|old| old.is_used_in_transaction),
+            failed_messages: match keeps_failed {
+                true => FailedMessages::Kept,
+                false => FailedMessages::Never,
+            },
         };
         if item.is_server_named() {
             self.server_named.insert(key.clone());

@@ -20,12 +20,14 @@ use super::plan::{Action, Effect, Plan, Report};
 use super::record::Node;
 use super::undeclared::{TopologyError, unnamed_queue_error};
 use crate::api::Channel;
+use crate::client::event::ClientEvent;
+use crate::client::metrics::recorder::Recorder;
 use crate::client::session::connections::Connections;
 use crate::client::session::links::Session;
 use crate::client::session::pool::Pool;
 use crate::config::NEVER;
 use crate::declare::Binding;
-use crate::error::{Chain, Closed, Error, ErrorKind, Operation};
+use crate::error::{Chain, Closed, Error, ErrorKind, OneLine, Operation};
 use crate::proto::Behaviour;
 
 /// The number of channels on which the writer works at the same time, if the connection has four times as many.
@@ -34,6 +36,7 @@ const LANES: usize = 32;
 pub(in crate::client) struct Writer {
     plan: Mutex<Plan>,
     connections: Arc<Connections>,
+    recorder: Arc<Recorder>,
     /// These spare most publishers the lock.
     has_server_named: AtomicBool,
     has_delayed: AtomicBool,
@@ -64,13 +67,14 @@ impl Drop for QueueUse {
 }
 
 impl Writer {
-    pub(in crate::client) fn new(connections: Arc<Connections>) -> Self {
+    pub(in crate::client) fn new(connections: Arc<Connections>, recorder: Arc<Recorder>) -> Self {
         Writer {
             plan: Mutex::new(Plan::new(
                 connections.options.call_deadline(),
                 connections.quarantine.clone(),
             )),
             connections,
+            recorder,
             has_server_named: AtomicBool::new(false),
             has_delayed: AtomicBool::new(false),
             has_rejecting: AtomicBool::new(false),
@@ -304,9 +308,20 @@ impl Writer {
                 Effect::StillMissing(error) => {
                     tracing::debug!(error = %Chain(&error), "still not restored");
                 }
+                Effect::Vanished(queue) => self.report_vanished(queue),
             }
         }
         result
+    }
+
+    fn report_vanished(&self, queue: ShortStr<'static>) {
+        tracing::warn!(
+            queue = %OneLine(&queue),
+            "a queue for failed messages has vanished: it was deleted, or a policy has `expires`"
+        );
+        self.recorder.loss();
+        let event = ClientEvent::MessagesLost { queue, count: None };
+        self.connections.options.report(event);
     }
 
     /// Waits for as long as `until` returns a time in the future.

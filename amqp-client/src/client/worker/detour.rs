@@ -15,7 +15,7 @@ use crate::client::consume::delivery::Delivery;
 use crate::client::consume::state::ConsumeState;
 use crate::client::publish::failure::{FailureReason, PublishFailure, Published};
 use crate::client::publish::publisher::Publisher;
-use crate::client::topology::description::Topology;
+use crate::client::topology::description::Role;
 use crate::declare::QueueDeclare;
 use crate::message::Message;
 
@@ -95,7 +95,7 @@ impl Detour {
         }
         let detour: String = name(&self.queue);
         let declared =
-            existing::declare(client, retry_queue(&detour, &self.queue), Topology::queue).await;
+            existing::declare(client, retry_queue(&detour, &self.queue), Role::Retries).await;
         let is_open: bool = matches!(declared, Ok(Presence::Declared));
         if is_open {
             tracing::warn!(queue = ?parked, ?detour, "the parked queue is down, so its messages wait in a retry queue");

@@ -12,7 +12,7 @@ use crate::client::consume::state::ConsumeState;
 use crate::client::consume::stream;
 use crate::client::event::NotDeclared;
 use crate::client::session::pool::Pool;
-use crate::client::topology::description::Topology;
+use crate::client::topology::description::{Role, Topology};
 use crate::client::topology::undeclared::TopologyError;
 use crate::declare::QueueDeclare;
 use crate::error::{Chain, Error};
@@ -32,15 +32,14 @@ pub(in crate::client) enum Presence {
 }
 
 /// Declares a queue. If the user may not, or the queue has other arguments, finds out whether it exists.
-/// `add` decides how the topology records it.
 pub(in crate::client) async fn declare(
     client: &ConsumeState,
     queue: QueueDeclare,
-    add: fn(Topology, QueueDeclare) -> Topology,
+    role: Role,
 ) -> Result<Presence, TopologyError> {
     let refusal = match client
         .topology
-        .declare(add(Topology::new(), queue.clone()))
+        .declare(Topology::new().queue_for(role, queue.clone()))
         .await
     {
         Ok(()) => return Ok(Presence::Declared),
@@ -61,13 +60,13 @@ pub(in crate::client) async fn declare(
 pub(super) async fn declare_patiently(
     client: &ConsumeState,
     queue: &QueueDeclare,
-    add: fn(Topology, QueueDeclare) -> Topology,
+    role: Role,
 ) -> Result<Presence, Error> {
     let may_pass =
         |error: &Error| matches!(Verdict::of(error), Verdict::Unavailable | Verdict::Expired);
     let mut backoff = Backoff::steady();
     loop {
-        match declare(client, queue.clone(), add).await {
+        match declare(client, queue.clone(), role).await {
             Err(error) if cause(&error).is_some_and(may_pass) => {
                 tracing::warn!(error = %Chain(&error), "a queue for failed messages is unavailable");
                 sleep(backoff.next()).await;

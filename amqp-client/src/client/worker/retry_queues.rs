@@ -13,7 +13,7 @@ use amqp_codec::ShortStr;
 use super::existing::{self, Presence};
 use crate::client::consume::state::ConsumeState;
 use crate::client::event::NotDeclared;
-use crate::client::topology::description::Topology;
+use crate::client::topology::description::{Role, Topology};
 use crate::declare::{DeadLetterStrategy, QueueDeclare, QueueOverflow, QueueType};
 use crate::error::{Error, ErrorKind};
 use crate::message::MAX_TTL;
@@ -127,7 +127,7 @@ impl Places {
         }
         self.retries.get_or_init(|| retries);
         let parked: QueueDeclare = self.parked_queue();
-        match existing::declare_patiently(client, &parked, Topology::queue_of_any_kind).await? {
+        match existing::declare_patiently(client, &parked, Role::Parked).await? {
             Presence::Missing(refusal) => return Err(existing::missing(refusal, REMEDY)),
             Presence::Foreign(_) if !self.parks_in_quorum => {
                 self.owns_parked.store(false, Ordering::Relaxed)
@@ -154,7 +154,7 @@ impl Places {
             .map(|retries| retries.declared.clone())
             .unwrap_or_default();
         match self.owns_parked.load(Ordering::Relaxed) {
-            true => retries.queue_of_any_kind(self.parked_queue()),
+            true => retries.queue_for(Role::Parked, self.parked_queue()),
             false => retries,
         }
     }
@@ -224,9 +224,9 @@ impl RetryQueues {
         client: &ConsumeState,
         declare: QueueDeclare,
     ) -> Result<Presence, Error> {
-        let presence = existing::declare_patiently(client, &declare, Topology::queue).await?;
+        let presence = existing::declare_patiently(client, &declare, Role::Retries).await?;
         if let Presence::Declared = presence {
-            self.declared = std::mem::take(&mut self.declared).queue(declare);
+            self.declared = std::mem::take(&mut self.declared).queue_for(Role::Retries, declare);
         }
         Ok(presence)
     }

@@ -4,4 +4,5 @@ mod errors;
 mod handles;
 mod inputs;
 mod outages;
+mod policies;
 mod workers;

@@ -15,9 +15,9 @@ use tokio::time::{sleep, timeout};
 use crate::consuming::queue::{Running, Seen, number};
 use crate::support::*;
 
-const SECOND: Duration = Duration::from_secs(1);
+pub(super) const SECOND: Duration = Duration::from_secs(1);
 
-fn typed(name: &str, kind: QueueType) -> QueueDeclare {
+pub(super) fn typed(name: &str, kind: QueueType) -> QueueDeclare {
     QueueDeclare::new(name).durable().queue_type(kind)
 }
 
@@ -32,14 +32,14 @@ async fn client_of(broker: &Arc<Broker>) -> Client {
 }
 
 /// Declares a queue as another program would.
-async fn create(broker: &Arc<Broker>, queue: QueueDeclare) {
+pub(super) async fn create(broker: &Arc<Broker>, queue: QueueDeclare) {
     let other = client_of(broker).await;
     other.declare(Topology::new().queue(queue)).await.unwrap();
     other.close().await.unwrap();
 }
 
 /// A broker with the queue `work`. In this version, each requeue counts against a delivery limit.
-async fn with_work(kind: QueueType) -> (Arc<Broker>, Client) {
+pub(super) async fn with_work(kind: QueueType) -> (Arc<Broker>, Client) {
     let broker = Broker::builder().version(Version::V4_0).start().await;
     let broker = Arc::new(broker.unwrap());
     let client = client_of(&broker).await;
@@ -49,7 +49,7 @@ async fn with_work(kind: QueueType) -> (Arc<Broker>, Client) {
 }
 
 /// Starts a worker that fails for the numbers below 100.
-async fn start(worker: Worker) -> (Running, Seen<u32>) {
+pub(super) async fn start(worker: Worker) -> (Running, Seen<u32>) {
     let seen = Seen::default();
     let noted = seen.clone();
     let running = Running::start(worker, move |job| {
@@ -59,7 +59,7 @@ async fn start(worker: Worker) -> (Running, Seen<u32>) {
     (timeout(2 * SECOND, running).await.unwrap(), seen)
 }
 
-fn fill(broker: &Broker, numbers: std::ops::Range<u32>) {
+pub(super) fn fill(broker: &Broker, numbers: std::ops::Range<u32>) {
     for number in numbers {
         broker.queue("work").put(number.to_string());
     }

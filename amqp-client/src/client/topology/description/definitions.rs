@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use amqp_codec::{Table, Value, short};
 use serde::Deserialize;
 
-use super::{Item, Topology};
+use super::{Item, Role, Topology};
 use crate::declare::{Binding, ExchangeDeclare, QueueDeclare};
 
 /// The size of the largest file, in bytes.
@@ -279,7 +279,7 @@ impl Queue {
         let queue = Item::Queue {
             local,
             declare,
-            may_differ: false,
+            role: Role::Application,
         };
         (!is_reserved(&self.name)).then_some((self.vhost, queue))
     }

@@ -15,6 +15,7 @@ use crate::client::event::{ClientEvent, NotDeclared};
 use crate::client::topology::job::Ending;
 use crate::client::topology::key::Key;
 use crate::client::topology::order::Id;
+use crate::client::topology::record::FailedMessages;
 use crate::error::{Closed, Error, ErrorKind, UsageError};
 
 /// How long a step waits for a locked queue. The broker releases an exclusive queue when it notices that the old
@@ -135,7 +136,9 @@ impl Plan {
         let Some(step) = self.steps.get_mut(&id) else {
             return;
         };
-        if step.call.is_none() && step.item.may_differ() && error.closed().is_some_and(differs) {
+        let is_repeated: bool =
+            step.call.is_none() || self.record.item(&step.key) == Some(&step.item);
+        if is_repeated && step.item.may_differ() && error.closed().is_some_and(differs) {
             return self.succeed(id, None, now);
         }
         let (mut verdict, kind) = (Verdict::of(&error), error.kind());
@@ -159,6 +162,7 @@ impl Plan {
         }
         if verdict == Verdict::Gone && step.has_probe {
             let key: Key = step.key.clone();
+            self.note_vanished(&key);
             self.check(&key);
             return self.again(id, |_| {});
         }
@@ -186,6 +190,15 @@ impl Plan {
                 self.link.sleeping.insert((until.min(now + delay), id));
             }
             _ => self.give_up(id, error, now),
+        }
+    }
+
+    fn note_vanished(&mut self, key: &Key) {
+        if let (Key::Queue(queue), Some(node)) = (key, self.record.get_mut(key))
+            && node.failed_messages == FailedMessages::Kept
+        {
+            node.failed_messages = FailedMessages::Lost;
+            self.effects.push(Effect::Vanished(queue.clone()));
         }
     }
 

@@ -6,10 +6,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{Action, FIRST_CALL, Phase, Plan, Running};
-use crate::client::topology::description::Item;
+use crate::client::topology::description::{Item, Role};
 use crate::client::topology::job::Job;
 use crate::client::topology::key::Key;
 use crate::client::topology::order::Id;
+use crate::client::topology::record::FailedMessages;
 use crate::client::topology::undeclared::unnamed_queue_error;
 use crate::declare::QueueDeclare;
 
@@ -136,7 +137,7 @@ impl Plan {
                 Arc::new(Item::Queue {
                     local,
                     declare,
-                    may_differ: false,
+                    role: Role::Application,
                 })
             }
             (Action::Declare, Item::Queue { .. }, _) => step.item.clone(),
@@ -160,16 +161,19 @@ impl Plan {
 
     /// Returns a passive declaration to send just before a step, without a round trip.
     ///
-    /// A declare-ok does not tell whether the exchange or queue was made anew, without its recorded
-    /// bindings. To make them again each time would cost n² methods for n calls.
+    /// A declare-ok does not tell whether the exchange or queue was made anew, without its messages
+    /// and recorded bindings. To make those bindings each time would cost n² methods for n calls.
     fn probe(&mut self, id: Id) -> Option<Arc<Item>> {
         let step = self.steps.get_mut(&id)?;
         // The bindings of a new item, and of one under repair, are made again in any case.
+        let needs_bindings: bool = self.repairs.get(&step.key).is_none()
+            && self.record.bindings_of(&step.key).next().is_some();
         step.has_probe = step.action == Action::Declare
             && !(step.item.is_passive() || step.item.is_server_named())
-            && self.record.get(&step.key).is_some()
-            && self.repairs.get(&step.key).is_none()
-            && self.record.bindings_of(&step.key).next().is_some();
+            && self
+                .record
+                .get(&step.key)
+                .is_some_and(|node| needs_bindings || node.failed_messages == FailedMessages::Kept);
         step.has_probe.then(|| step.item.passive())?.map(Arc::new)
     }
 

@@ -63,7 +63,7 @@ impl Stage {
         let effects = self.plan.effects.drain(..);
         let calls = effects.filter_map(|effect| match effect {
             Effect::Report(_, report) => Some(report.unwrap().len()),
-            Effect::Event(_) | Effect::StillMissing(_) => None,
+            Effect::Event(_) | Effect::StillMissing(_) | Effect::Vanished(_) => None,
         });
         calls.collect()
     }
