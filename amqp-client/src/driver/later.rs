@@ -4,6 +4,7 @@ use std::task::{Poll, Waker};
 
 use bytes::Bytes;
 use tracing::Level;
+use tracing::level_filters::LevelFilter;
 
 use super::event::{Event, log};
 
@@ -51,9 +52,12 @@ impl Later {
         }
     }
 
-    /// Queues an event for logging, unless `level` is disabled.
+    /// Queues an event for logging.
     pub(super) fn log(&mut self, level: Level, event: &Event) {
-        if level <= tracing::level_filters::LevelFilter::current() {
+        // The filter knows only subscribers, not a logger behind tracing's feature `log`. So it is
+        // asked only for the returns that the program reads, which may be one for each message.
+        let is_routine: bool = level == Level::DEBUG && matches!(event, Event::Returned { .. });
+        if !is_routine || level <= LevelFilter::current() {
             self.actions
                 .push(Action::Log(level, Box::new(event.clone())));
         }
@@ -118,4 +122,20 @@ pub(super) fn poll<R>(
     }
     wakeup.clone = Some(waker.clone());
     poll_state(&mut wakeup)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The feature `log` itself stays off, because cargo would turn it on for all other tests too.
+    #[test]
+    fn events_reach_tracing_without_a_subscriber() {
+        assert_eq!(LevelFilter::current(), LevelFilter::OFF);
+        for level in [Level::WARN, Level::INFO, Level::DEBUG] {
+            let mut later = Later::default();
+            later.log(level, &Event::Unblocked);
+            assert!(!later.is_empty(), "{level}");
+        }
+    }
 }
