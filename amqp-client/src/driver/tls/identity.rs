@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use der::asn1::{AnyRef, BitStringRef};
-use der::{Decode, Encode, Tag, TagNumber};
+use der::asn1::{AnyRef, BitStringRef, UintRef};
+use der::{Decode, Encode, Tag, TagNumber, Tagged};
 use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::{CertifiedKey, SigningKey};
@@ -68,26 +68,40 @@ fn load(
     let der: Zeroizing<Vec<u8>> = key.secret_der().to_vec().into();
     let completed = certificates
         .iter()
-        .filter_map(|certificate| with_public_key(&der, certificate));
+        .filter_map(|certificate| normalize_ec_key(&der, certificate));
     std::iter::once(key)
         .chain(completed)
         .find_map(|key| provider.key_provider.load_private_key(key).ok())
         .ok_or_else(|| unusable(format!("the key in {origin} {problem}")))
 }
 
-/// Adds the public key of `certificate` to an elliptic curve key (RFC 5915, section 3). Java omits
-/// that field. ring needs it, and checks that it belongs to the private key.
-fn with_public_key(pkcs8: &[u8], certificate: &[u8]) -> Option<PrivateKeyDer<'static>> {
-    let [_version, algorithm, key] = first_fields(AnyRef::from_der(pkcs8).ok()?)?;
-    let [version, private_key] = first_fields(AnyRef::from_der(key.value()).ok()?)?;
-    let (certified_algorithm, public_key) = Certificate::parse(certificate)?.key_parts()?;
-    if certified_algorithm != algorithm.value() {
-        return None;
-    }
+/// Rewrites an elliptic curve key (RFC 5915, section 3) as ring needs it: with the public key, which
+/// Java omits, and with a secret of the curve's size, which certtool 3.7 writes as a signed number.
+/// ring checks that the public key, taken from `certificate`, belongs to the secret.
+fn normalize_ec_key(der: &[u8], certificate: &[u8]) -> Option<PrivateKeyDer<'static>> {
+    let key: AnyRef<'_> = AnyRef::from_der(der).ok()?;
+    let [version, secret] = match first_fields(key) {
+        // PKCS #8 wraps the key.
+        Some([_version, algorithm, inner]) if algorithm.tag() == Tag::Sequence => {
+            first_fields(AnyRef::from_der(inner.value()).ok()?)?
+        }
+        _ => first_fields(key)?,
+    };
+    let (_, public_key) = Certificate::parse(certificate)?.key_parts()?;
+    // The public key has one byte for its form, and two coordinates of the curve's size.
+    let padded: Zeroizing<Vec<u8>> = pad_number(secret.value(), public_key.len() / 2)?;
+    let private_key: AnyRef<'_> = AnyRef::new(secret.tag(), &padded).ok()?;
     let bits: Vec<u8> = BitStringRef::from_bytes(public_key).ok()?.to_der().ok()?;
     let tag: Tag = TagNumber(1).context_specific(true);
     let fields: Vec<AnyRef<'_>> = vec![version, private_key, AnyRef::new(tag, &bits).ok()?];
     Some(PrivateKeyDer::Sec1(fields.to_der().ok()?.into()))
+}
+
+/// Adds or removes leading zeros, so that `number` has `size` bytes.
+fn pad_number(number: &[u8], size: usize) -> Option<Zeroizing<Vec<u8>>> {
+    let digits: &[u8] = UintRef::new(number).ok()?.as_bytes();
+    let zeros: Vec<u8> = vec![0; size.checked_sub(digits.len())?];
+    Some([&zeros, digits].concat().into())
 }
 
 /// Takes the certificate of `public_key`, and then each issuer after what it has issued.
