@@ -30,6 +30,7 @@ use crate::error::{CloseCause, NO_COMMON_ALGORITHM, TlsError, TlsReason};
 mod certificate;
 #[cfg(feature = "encrypted-keys")]
 mod encrypted;
+mod file;
 mod identity;
 mod pem;
 mod setup;

@@ -3,7 +3,6 @@
 //! The parser of rustls needs each marker at the start of a line, and skips what it does not recognise. This one finds
 //! the markers anywhere, and fails on the remains of a section. No error quotes the input, which may be a key.
 
-use std::fs;
 use std::sync::Arc;
 
 use der::asn1::AnyRef;
@@ -15,6 +14,7 @@ use zeroize::Zeroizing;
 use super::certificate::{Certificate, first_fields};
 #[cfg(feature = "encrypted-keys")]
 use super::encrypted::Encrypted;
+use super::file::bytes_of;
 use crate::auth::Secret;
 use crate::config::{Pem, TlsConfigError};
 
@@ -283,20 +283,6 @@ impl Contents<'_> {
 /// A revocation list can have the outline of a certificate.
 fn is_certificate(der: &[u8], label: &str) -> bool {
     !label.ends_with("CRL") && Certificate::parse(der).is_some()
-}
-
-fn bytes_of(origin: &Pem) -> Result<Arc<Secret>, TlsConfigError> {
-    match origin {
-        Pem::Memory(bytes, _) => Ok(bytes.clone()),
-        Pem::File(path) => match fs::read(path) {
-            Ok(bytes) => Ok(Arc::new(Secret::from(bytes))),
-            Err(error) => Err(TlsConfigError::File {
-                path: path.clone(),
-                kind: error.kind(),
-                text: error.to_string(),
-            }),
-        },
-    }
 }
 
 /// Returns the ASCII of `bytes`, without escapes and without the lines that begin with `#`. Leaving out all other bytes

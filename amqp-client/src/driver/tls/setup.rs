@@ -156,12 +156,18 @@ fn platform_roots() -> Result<Arc<Roots>, TlsConfigError> {
     {
         return Ok(roots.clone());
     }
-    let mut found = rustls_native_certs::load_native_certs();
     // This variable names a user's file, of which the crate may miss a part, such as a certificate after a BOM.
-    if let Some(path) = std::env::var_os("SSL_CERT_FILE")
-        && let Ok(mut more) =
-            Contents::read(&Pem::file(path), None).and_then(Contents::certificates)
+    // The crate has no limit either, so it reads the file second.
+    let named: Option<Result<Vec<CertificateDer<'static>>, TlsConfigError>> =
+        std::env::var_os("SSL_CERT_FILE")
+            .map(|path| Contents::read(&Pem::file(path), None)?.certificates());
+    if let Some(Err(error)) = &named
+        && super::file::is_too_large(error)
     {
+        return Err(error.clone());
+    }
+    let mut found = rustls_native_certs::load_native_certs();
+    if let Some(Ok(mut more)) = named {
         more.retain(|certificate| !found.certs.contains(certificate));
         found.certs.append(&mut more);
     }
