@@ -30,7 +30,7 @@ use crate::error::NoControls;
 ///
 /// Certificates and keys can be in [PEM or DER](crate::guide::security#certificates-and-keys). Files are read again for
 /// each connection, so new connections pick up a renewed certificate. `Debug` shows the file paths, but never a
-/// certificate, key or passphrase.
+/// certificate, key or passphrase. Each file, or value in memory, may have up to 32 MiB.
 ///
 /// [PKCS #12 files (`.p12`, `.pfx`) and encrypted keys](crate::guide::security#encrypted-keys) need
 /// the feature `encrypted-keys`, which adds `client_pkcs12_file`, `client_pkcs12` and `passphrase`.
@@ -104,7 +104,7 @@ pub enum TlsConfigError {
     /// The crate was built without the feature `rustls`.
     #[error("amqps was asked for, but amqp-client was built without its feature `rustls`")]
     FeatureMissing,
-    /// A PEM file cannot be read.
+    /// A file cannot be read, or has more than 32 MiB ([`io::ErrorKind::FileTooLarge`]).
     #[error("cannot read {}: {text}", NoControls(path.display()))]
     File {
         /// The path of the file.
@@ -311,8 +311,9 @@ impl Tls {
         self
     }
 
-    /// Sets the passphrase, in UTF-8, of an encrypted PKCS #8 key and of all PKCS #12 files. It has
-    /// no effect on other files.
+    /// Sets the passphrase, in UTF-8, of an encrypted key and of all PKCS #12 files. It has no
+    /// effect on other files. A PKCS #12 file is also read if its passphrase is empty, or if it is
+    /// Java's default, `changeit`, and the file has no private key.
     ///
     /// If it is wrong, connecting fails with [`TlsConfigError::WrongPassphrase`]. The guide lists
     /// the [ciphers and limits](crate::guide::security#encrypted-keys).

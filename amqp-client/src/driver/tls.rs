@@ -34,6 +34,8 @@ mod file;
 mod identity;
 mod pem;
 mod setup;
+#[cfg(feature = "encrypted-keys")]
+mod traditional;
 mod verifier;
 
 /// The name that a server's certificate must be valid for.

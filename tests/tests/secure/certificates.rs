@@ -20,6 +20,8 @@ use crate::node::soon;
 use crate::tls_settings::provider;
 use amqp_tests::pki::{Authority, Certified, Validity};
 
+mod keys;
+
 type Chain = Vec<CertificateDer<'static>>;
 
 /// The certificates that the server got from the client, or the client's error with its causes.
@@ -281,7 +283,7 @@ async fn a_file_that_cannot_be_used_names_the_remedy() {
     let encrypted: [&str; 2] = ["is encrypted", "`Tls::passphrase`"];
     #[rustfmt::skip]
     let files: [(&str, &str, [&str; 2]); 12] = [
-        ("self-signed.pem", "encrypted-pkcs1.key", ["no unencrypted private key", "openssl pkey -in"]),
+        ("self-signed.pem", "encrypted-pkcs1.key", encrypted),
         ("self-signed.pem", "encrypted-pkcs8.key", encrypted),
         ("self-signed.pem", "encrypted-pkcs8.der", encrypted),
         ("client.p12", "client.p12", encrypted),
@@ -300,22 +302,13 @@ async fn a_file_that_cannot_be_used_names_the_remedy() {
         let case: String = format!("{certificate} {key}");
         stage.fails(&case, tls, &says).await;
     }
-    let key = sample("encrypted-pkcs1.key");
-    let tls = stage
-        .trusting()
-        .client_certificate_files(sample("self-signed.pem"), key);
-    stage
-        .fails(
-            "traditional",
-            tls.passphrase("sample"),
-            &["openssl pkcs8 -topk8"],
-        )
-        .await;
     let trusted: String = stage.chain[2].replace("CERT", "TRUSTED CERT");
     let tls: Tls = Tls::new().ca_pem(trusted);
     stage.fails("trust settings", tls, &["openssl x509"]).await;
     let tls: Tls = Tls::new().ca_pem(*b"\xfe\xed\xfe\xed\0\0\0\x02");
     stage.fails("JKS", tls, &["keytool"]).await;
+    let tls: Tls = Tls::new().ca_pem(*b"\xce\xce\xce\xce\0\0\0\x02");
+    stage.fails("JCEKS", tls, &["keytool"]).await;
     stage.end();
 }
 

@@ -260,6 +260,7 @@ async fn encrypted_keys(node: &Node) {
             ("own.pem", pkcs8, "-v2 aes128 -v2prf hmacWithSHA1"),
             ("own.pem", pkcs8, "-v1 PBE-SHA1-3DES"),
             ("own.pem", pkcs8, "-scrypt -scrypt_N 16"),
+            ("own.pem", "pkey -traditional -in own.key", "-aes256"),
             // The default of OpenSSL 1.1.
             ("locked", pkcs12, "-legacy"),
             ("locked", pkcs12, "-certfile ca.pem"),

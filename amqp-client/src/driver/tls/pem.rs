@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 
 use super::certificate::{Certificate, first_fields};
 #[cfg(feature = "encrypted-keys")]
-use super::encrypted::Encrypted;
+use super::encrypted::{Encrypted, first_key};
 use super::file::bytes_of;
 use crate::auth::Secret;
 use crate::config::{Pem, TlsConfigError};
@@ -28,12 +28,11 @@ const DASHES: &str = "-----";
 /// The name of a format that is not read, and a command that converts it.
 type Format = (&'static str, &'static str);
 
-#[cfg(not(feature = "encrypted-keys"))]
-const PKCS_12: Format = ("PKCS#12", "openssl pkcs12 -in FILE -nodes -out client.pem");
-const TRADITIONAL: Format = (
-    "OpenSSL's traditional encrypted format",
-    "openssl pkcs8 -topk8 -in FILE -out new.key",
+const PKCS_12: Format = (
+    "PKCS#12",
+    "openssl base64 -d -in FILE | openssl pkcs12 -nodes -out client.pem",
 );
+const PKCS_12_DER: Format = ("PKCS#12", "openssl pkcs12 -in FILE -nodes -out client.pem");
 const PKCS_7: Format = (
     "PKCS#7",
     "openssl pkcs7 -in FILE -print_certs -out certs.pem",
@@ -62,7 +61,8 @@ pub(super) struct Contents<'p> {
     key: Option<Secret>,
     /// The first encrypted PKCS #8 key. It is decrypted only if it is needed.
     encrypted_key: Option<Secret>,
-    has_traditional_encryption: bool,
+    /// The text of the first key in OpenSSL's traditional encrypted format.
+    traditional_key: Option<Secret>,
     pub(super) is_pkcs12: bool,
 }
 
@@ -77,7 +77,7 @@ impl<'p> Contents<'p> {
             certificates: Vec::new(),
             key: None,
             encrypted_key: None,
-            has_traditional_encryption: false,
+            traditional_key: None,
             is_pkcs12: false,
         };
         let bytes: Arc<Secret> = bytes_of(origin)?;
@@ -102,13 +102,11 @@ impl<'p> Contents<'p> {
         }
     }
 
-    pub(super) fn key(mut self) -> Result<PrivateKeyDer<'static>, TlsConfigError> {
-        if self.key.is_none()
-            && let Some(der) = self.encrypted_key.take()
-        {
-            self.add_encrypted_key(der.reveal())?;
-        }
-        let key: &Secret = self.key.as_ref().ok_or_else(|| self.why_no_key())?;
+    pub(super) fn key(self) -> Result<PrivateKeyDer<'static>, TlsConfigError> {
+        let key: Secret = match &self.key {
+            Some(key) => key.clone(),
+            None => self.decrypt_key()?.ok_or_else(|| self.why_no_key())?,
+        };
         let key = PrivateKeyDer::try_from(key.reveal()).map(|key| key.clone_key());
         key.map_err(|_| malformed(self.origin, "the key is damaged"))
     }
@@ -117,8 +115,6 @@ impl<'p> Contents<'p> {
         let origin: String = self.origin.to_string();
         if self.passphrase.is_none() && !self.is_pkcs12 {
             TlsConfigError::NoKey { origin }
-        } else if self.has_traditional_encryption {
-            self.needs_converting(TRADITIONAL)
         } else {
             let text: String = format!("there is no private key in {origin}");
             TlsConfigError::ClientCertificate { text }
@@ -127,7 +123,9 @@ impl<'p> Contents<'p> {
 
     fn add(&mut self, bytes: &[u8], text: &str) -> Result<(), TlsConfigError> {
         match bytes {
-            [0xfe, 0xed, 0xfe, 0xed, ..] => Err(self.needs_converting(JKS)),
+            [0xfe, 0xed, 0xfe, 0xed, ..] | [0xce, 0xce, 0xce, 0xce, ..] => {
+                Err(self.needs_converting(JKS))
+            }
             // A long length, or the version of a short key, tells DER from a text that begins with "0".
             [SEQUENCE, 0x80..=0x83, ..] | [SEQUENCE, _, INTEGER, ..] => self.add_der(bytes),
             _ => self.add_pem(text),
@@ -138,7 +136,7 @@ impl<'p> Contents<'p> {
         // These two formats may have an indefinite length, so only their first field is read.
         let header: usize = 2 + rest.get(1).map_or(0, |it| it.saturating_sub(0x80).into());
         match rest.get(header..).unwrap_or_default() {
-            [INTEGER, 1, 3, ..] => return self.add_pkcs12(rest),
+            [INTEGER, 1, 3, ..] => return self.add_pkcs12(rest, PKCS_12_DER),
             [6, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 7, ..] => {
                 return Err(self.needs_converting(PKCS_7_DER));
             }
@@ -172,6 +170,7 @@ impl<'p> Contents<'p> {
         let origin: &Pem = self.origin;
         let mut pieces = text.split(BEGIN);
         let mut gap: &str = pieces.next().unwrap_or_default();
+        let mut pkcs12: Option<&str> = None;
         for (number, piece) in (1_usize..).zip(pieces) {
             let damaged = |problem: &str| malformed(origin, format!("section {number} {problem}"));
             // A word in front of the marker may be meant to disable the section.
@@ -191,13 +190,16 @@ impl<'p> Contents<'p> {
                     self.certificates.push(der.reveal().to_vec().into());
                 }
                 // RFC 1421 marks an encrypted key with a header.
-                _ if body.contains(",ENCRYPTED") => self.has_traditional_encryption = true,
+                _ if body.contains(",ENCRYPTED") => {
+                    self.traditional_key.get_or_insert_with(|| body.into());
+                }
                 "PRIVATE KEY" | "RSA PRIVATE KEY" | "EC PRIVATE KEY" if self.key.is_none() => {
                     self.key = Some(decoded()?);
                 }
                 "ENCRYPTED PRIVATE KEY" if self.key.is_none() && self.encrypted_key.is_none() => {
                     self.encrypted_key = Some(decoded()?);
                 }
+                "PKCS12" => pkcs12 = pkcs12.or(Some(body)),
                 "PKCS7" => return Err(self.needs_converting(PKCS_7)),
                 "TRUSTED CERTIFICATE" => return Err(self.needs_converting(TRUSTED)),
                 _ if decode(body).is_some_and(|it| is_certificate(it.reveal(), label)) => {
@@ -210,13 +212,23 @@ impl<'p> Contents<'p> {
             }
             gap = rest;
         }
-        match has_remains(gap) {
-            true => Err(malformed(
+        if has_remains(gap) {
+            return Err(malformed(
                 origin,
                 "the last section has a damaged BEGIN line, or none",
-            )),
-            false => Ok(()),
+            ));
         }
+        pkcs12.map_or(Ok(()), |body| self.add_pkcs12_section(body))
+    }
+
+    /// Ignores the store if the file has a certificate or key beside it, as OpenSSL does.
+    fn add_pkcs12_section(&mut self, body: &str) -> Result<(), TlsConfigError> {
+        if self.has_certificate() || self.key.is_some() || self.encrypted_key.is_some() {
+            return Ok(());
+        }
+        let damaged = || malformed(self.origin, "its section PKCS12 is not in base64");
+        let der: Secret = decode(body).ok_or_else(damaged)?;
+        self.add_pkcs12(der.reveal(), PKCS_12)
     }
 
     fn needs_converting(&self, (format, command): Format) -> TlsConfigError {
@@ -231,7 +243,7 @@ impl<'p> Contents<'p> {
 
 #[cfg(feature = "encrypted-keys")]
 impl Contents<'_> {
-    fn add_pkcs12(&mut self, der: &[u8]) -> Result<(), TlsConfigError> {
+    fn add_pkcs12(&mut self, der: &[u8], _format: Format) -> Result<(), TlsConfigError> {
         // An editor or a shell may have added a line break.
         let der: &[u8] = match AnyRef::from_der_partial(der) {
             Ok((_, after)) if after.trim_ascii().is_empty() => {
@@ -239,44 +251,40 @@ impl Contents<'_> {
             }
             _ => der,
         };
-        self.add_archive(&self.encrypted(der).pkcs12()?);
+        let archive: p12_keystore::Pkcs12Archive = self.encrypted(der).pkcs12()?;
+        self.key = first_key(&archive);
+        for bag in &archive.certs {
+            self.certificates.push(bag.cert.as_der().to_vec().into());
+        }
         self.is_pkcs12 = true;
         Ok(())
     }
 
-    fn add_encrypted_key(&mut self, der: &[u8]) -> Result<(), TlsConfigError> {
-        self.add_archive(&self.encrypted(der).pkcs8()?);
-        Ok(())
-    }
-
-    fn encrypted<'a>(&'a self, der: &'a [u8]) -> Encrypted<'a> {
-        Encrypted {
-            der,
-            origin: self.origin,
-            passphrase: self.passphrase,
+    fn decrypt_key(&self) -> Result<Option<Secret>, TlsConfigError> {
+        match (&self.encrypted_key, &self.traditional_key) {
+            (Some(der), _) => Ok(first_key(&self.encrypted(der.reveal()).pkcs8()?)),
+            (None, Some(text)) => self.encrypted(text.reveal()).traditional().map(Some),
+            (None, None) => Ok(None),
         }
     }
 
-    fn add_archive(&mut self, archive: &p12_keystore::Pkcs12Archive) {
-        self.key = archive
-            .keys
-            .first()
-            .map(|bag| bag.key.as_der().to_vec().into());
-        for bag in &archive.certs {
-            self.certificates.push(bag.cert.as_der().to_vec().into());
+    fn encrypted<'a>(&'a self, data: &'a [u8]) -> Encrypted<'a> {
+        Encrypted {
+            data,
+            origin: self.origin,
+            passphrase: self.passphrase,
         }
     }
 }
 
 #[cfg(not(feature = "encrypted-keys"))]
 impl Contents<'_> {
-    fn add_pkcs12(&mut self, _der: &[u8]) -> Result<(), TlsConfigError> {
-        Err(self.needs_converting(PKCS_12))
+    fn add_pkcs12(&mut self, _der: &[u8], format: Format) -> Result<(), TlsConfigError> {
+        Err(self.needs_converting(format))
     }
 
-    fn add_encrypted_key(&mut self, _der: &[u8]) -> Result<(), TlsConfigError> {
-        let origin: String = self.origin.to_string();
-        Err(TlsConfigError::NoKey { origin })
+    fn decrypt_key(&self) -> Result<Option<Secret>, TlsConfigError> {
+        Ok(None)
     }
 }
 
@@ -339,7 +347,7 @@ fn is_base64(char: char) -> bool {
 }
 
 /// Decodes base64. rustls has a decoder whose time does not depend on a key, but offers it only for PEM.
-fn decode(body: &str) -> Option<Secret> {
+pub(super) fn decode(body: &str) -> Option<Secret> {
     let digits = || body.chars().filter(|it| !it.is_ascii_whitespace());
     if !digits().all(is_base64) {
         return None;

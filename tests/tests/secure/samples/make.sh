@@ -1,5 +1,5 @@
 #!/bin/sh
-# Makes the samples that rcgen cannot make, with OpenSSL 3.0 and Java's keytool. Their keys protect nothing.
+# Makes the samples that rcgen cannot make, with OpenSSL 3.0, Java's keytool and certtool 3.7. Their keys protect nothing.
 set -eu
 cd "$(dirname "$0")"
 curve() { openssl genpkey -algorithm EC -pkeyopt "ec_paramgen_curve:$1" -out "$2"; }
@@ -33,3 +33,21 @@ rm -f keytool.p12
 keytool -genkeypair -keyalg EC -dname CN=guest -startdate 2020/01/01 -validity 36500 -alias client -keystore keytool.p12 -storepass sample
 keytool -importcert -noprompt -file own-ca.pem -alias server -keystore keytool.p12 -storepass sample
 keytool -exportcert -rfc -alias client -keystore keytool.p12 -storepass sample | openssl x509 -out keytool.pem
+
+for cipher in aes128 aes192 aes256 des3 camellia128; do
+    openssl ec -in p256.key -$cipher -passout pass:sample -out traditional-$cipher.key
+done
+openssl ec -in p256.key -no_public -out no-public.key
+
+openssl pkcs12 -export -in self-signed.pem -inkey p256.key -passout pass: -out client-empty.p12
+openssl pkcs12 -export -in self-signed.pem -inkey p256.key -passout pass:changeit -out client-changeit.p12
+openssl pkcs12 -export -nokeys -in own-ca.pem -passout pass: -out trust-empty.p12
+rm -f trust-changeit.p12
+keytool -importcert -noprompt -file own-ca.pem -keystore trust-changeit.p12 -storepass changeit
+
+# certtool 3.7 writes the secret as a signed number, so it is sometimes longer or shorter than 32 bytes.
+for size in 31 33; do
+    until certtool --generate-privkey --key-type ecdsa --no-text | tee certtool-$size.pem | openssl asn1parse | grep -q "$size prim"; do :; done
+    certificate=$(self_signed -key certtool-$size.pem -addext $leaf)
+    echo "$certificate" >> certtool-$size.pem
+done
