@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use amqp_client::client::ClientEvent;
 use amqp_client::config::Tls;
@@ -60,6 +61,8 @@ fn server(files: &Certified, clients: &str) -> TlsAcceptor {
 async fn shake(server: &TlsAcceptor, tls: Tls) -> Shaken {
     let (near, far) = tokio::io::duplex(1 << 16);
     let options: ConnectOptions = ConnectOptions::new().address("localhost", 1).tls(tls);
+    // On a busy machine, a debug build takes long to decrypt a store.
+    let options = options.handshake_deadline(Duration::from_secs(60));
     let accept = async {
         let stream = server.accept(far).await.ok()?;
         let sent: Option<&[CertificateDer<'_>]> = stream.get_ref().1.peer_certificates();
