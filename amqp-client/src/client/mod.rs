@@ -455,8 +455,9 @@ impl Client {
     /// those that it holds. It then cancels the consumers, which makes the acks take effect, and requeues the unread
     /// deliveries. With `no_ack`, unread deliveries are lost. Last, it waits for the confirms and commits in flight.
     ///
-    /// The close deadline, 30 seconds by default, applies once to the consumers and once to the rest. If the client is
-    /// reconnecting and no subscription or call has resumed yet, it stops immediately.
+    /// The close deadline, 30 seconds by default, applies once to the consumers and once to the rest. The call does not
+    /// wait again for a worker or server that has [stopped](crate::guide::running#stopping-within-30-seconds). If the
+    /// client is reconnecting and no subscription or call has resumed yet, it stops immediately.
     ///
     /// # Errors
     /// Fails if the connection did not close cleanly. The client is closed regardless.

@@ -6,10 +6,12 @@
 //! 4. Requeue the unread deliveries with basic.nack, which RabbitMQ 4.3 does not count as a failure.
 //! 5. Close the channel.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_codec::{ReplyCode, ShortStr};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::delivery_limit;
@@ -66,12 +68,28 @@ pub(super) fn end_in_background(
 ) {
     let runtime = &shared.connections.runtime;
     let (shared, open) = (shared.clone(), shared.open_consumers.subscribe());
-    runtime.spawn(async move {
+    let feed: Arc<Feed> = source.feed.clone();
+    let ending = async move {
         release(&shared, &source, facts).await;
         keep_too_large(&source).await;
         close(&shared, &source, facts).await;
-        drop(open);
-    });
+    };
+    runtime.spawn(delay_close(open, feed, Box::pin(ending)));
+}
+
+/// Runs the task of a consumer. `Client::close` waits for it through `open`, unless the stop of its
+/// worker has already done so in vain.
+pub(super) async fn delay_close(
+    open: watch::Receiver<()>,
+    feed: Arc<Feed>,
+    mut task: Pin<Box<impl Future<Output = ()>>>,
+) {
+    tokio::select! {
+        biased;
+        () = &mut task => return,
+        () = feed.wait_for(|life| life.is_overdue) => drop(open),
+    }
+    task.await;
 }
 
 /// Keeps the messages that are too large from coming again, for as long as the subscription consumes.

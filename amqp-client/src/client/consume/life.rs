@@ -147,6 +147,8 @@ pub(super) struct Life {
     /// The last session on which the subscription has tried to consume. `None` if recovery need not
     /// wait for it.
     pub(super) tried_session: Option<u64>,
+    /// Whether a stop has waited for the end until its deadline. The phases go on regardless.
+    pub(super) is_overdue: bool,
 }
 
 impl Life {
@@ -157,6 +159,7 @@ impl Life {
             window: Window::new(prefetch),
             is_stream: None,
             tried_session: None,
+            is_overdue: false,
         }
     }
 

@@ -46,8 +46,6 @@ struct Owner {
     retired: JoinSet<Arc<Closed>>,
     backoff: Backoff,
     _use: QueueUse,
-    /// `Client::close` waits until this is dropped.
-    _open: watch::Receiver<()>,
 }
 
 /// Starts the first consumer, and its owner.
@@ -78,11 +76,11 @@ pub(super) async fn start(shared: &Arc<ConsumeState>, feed: &Arc<Feed>) -> Resul
         retired: JoinSet::new(),
         backoff: Backoff::steady(),
         _use: queue_use,
-        _open: open,
     };
     owner.spare_channels();
     owner.warn_unless_exclusive();
-    shared.connections.runtime.spawn(owner.run(source));
+    let task = ending::delay_close(open, feed.clone(), Box::pin(owner.run(source)));
+    shared.connections.runtime.spawn(task);
     Ok(())
 }
 

@@ -29,7 +29,7 @@ pub(in crate::client) struct ConsumeState {
     pub(in crate::client) recorder: Arc<Recorder>,
     pub(in crate::client) subscriptions: Feeds,
     /// Each task that owns a consumer holds a receiver, until the consumer has ended and its deliveries are settled or
-    /// dropped.
+    /// dropped, or until a stop has waited for that in vain.
     pub(in crate::client) open_consumers: watch::Sender<()>,
     /// The number of deliveries that were settled after the broker had taken them back.
     pub(in crate::client) late_settlements: AtomicU64,

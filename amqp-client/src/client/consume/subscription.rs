@@ -4,6 +4,7 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use amqp_codec::ShortStr;
 use futures_core::Stream;
@@ -17,7 +18,7 @@ use super::reader::{Item, Reader};
 use super::state::ConsumeState;
 use crate::api::{Canceller, Consume};
 use crate::client::session::connections::Handle;
-use crate::error::Error;
+use crate::error::{Error, OneLine};
 
 /// A stream of deliveries that continues after a reconnect, a cancel by the server, or an error on its channel. It
 /// always consumes with the same tag and arguments, and keeps its prefetch limit until you
@@ -156,7 +157,7 @@ impl Subscription {
     }
 
     /// Ends the subscription gracefully: the consumer stays while `settling` settles the held deliveries. Returns when
-    /// the channel has closed, with the error that had ended the subscription, if any.
+    /// the channel has closed or at the close deadline, with the error that had ended the subscription, if any.
     pub(in crate::client) async fn stop(
         self,
         settling: impl Future<Output = ()>,
@@ -165,8 +166,15 @@ impl Subscription {
         feed.stop();
         settling.await;
         let finished = feed.wait_for(|life| matches!(life.phase(), Phase::Ended(_)));
-        // After a timeout, the consumer ends in the background.
-        let _ = timeout(client.options.close_deadline(), finished).await;
+        let deadline: Duration = client.options.close_deadline();
+        if timeout(deadline, finished).await.is_err() {
+            // The consumer ends in the background.
+            feed.change(|life| life.is_overdue = true);
+            tracing::warn!(
+                queue = %OneLine(feed.queue()),
+                "the consumer has not ended in time, so acked messages may be redelivered"
+            );
+        }
         match feed.take_error() {
             // The application never saw this `Arc`, so `try_unwrap` is expected to succeed.
             Some(error) => Err(Arc::try_unwrap(error).unwrap_or_else(Error::other)),

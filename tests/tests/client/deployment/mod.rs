@@ -5,4 +5,5 @@ mod handles;
 mod inputs;
 mod outages;
 mod policies;
+mod stopping;
 mod workers;

@@ -1,0 +1,163 @@
+//! How long a stop takes while the broker is silent, with the guide's settings. In virtual time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use amqp_broker::{Broker, Fault};
+use amqp_client::Connection;
+use amqp_client::prelude::*;
+use futures_util::FutureExt as _;
+use tokio::time::{Instant, sleep};
+
+use super::outages::{SECOND, create, typed};
+use crate::support::*;
+
+/// The seconds that the guide passes to this method.
+fn setting(method: &str) -> Duration {
+    let guide = include_str!("../../../../amqp-client/guide/running.md");
+    let guide = guide.split_once("### Stopping within").unwrap().1;
+    let call = format!("{method}(Duration::from_secs(");
+    let rest = guide.split_once(&call).unwrap().1;
+    Duration::from_secs(rest.split_once(')').unwrap().0.parse().unwrap())
+}
+
+async fn pod(change: fn(ClientOptions) -> ClientOptions) -> (Arc<Broker>, Client) {
+    let broker = Arc::new(Broker::start().await.unwrap());
+    create(&broker, typed("work", QueueType::Quorum)).await;
+    let options = ConnectOptions::new().close_deadline(setting("close_deadline"));
+    let server = broker.clone();
+    let options = ClientOptions::new(options).open_with(move |options| {
+        let (near, far) = tokio::io::duplex(1 << 16);
+        server.serve(far);
+        Connection::open_over(near, options)
+    });
+    (broker, connect(change(options)).await)
+}
+
+fn kill_link(broker: &Broker) -> Fault {
+    for client in broker.clients() {
+        client.stop_reading();
+        client.silence();
+    }
+    broker.on_connect().silence().always()
+}
+
+/// Takes as many seconds as the body says.
+async fn handle(job: Arc<Delivery>) -> Result<(), &'static str> {
+    sleep(crate::consuming::queue::number(job.body()) * SECOND).await;
+    Ok(())
+}
+
+/// Stops as the guide's example does.
+async fn run(client: &Client, kind: &str, stop: impl Future<Output = ()>) {
+    let (limit, stop) = (setting("time_limit"), stop.shared());
+    let answer = async |request| handle(request).await.map(|()| message(""));
+    let worker = client.worker("work").time_limit(limit);
+    let server = client.server("work").time_limit(limit);
+    tokio::select! {
+        stopped = worker.run(handle, stop.clone()), if kind == "worker" => stopped.unwrap(),
+        stopped = server.run(answer, stop.clone()), if kind == "server" => stopped.unwrap(),
+        () = stop.clone().then(|()| sleep(setting("sleep"))) => {}
+    }
+}
+
+async fn submit(client: &Client, jobs: &[&'static str]) {
+    // The consumer starts meanwhile.
+    sleep(SECOND / 100).await;
+    for job in jobs {
+        let job = message(job).reply_to("nobody");
+        client.publisher().publish("", "work", job).await.unwrap();
+    }
+    sleep(SECOND / 100).await;
+}
+
+fn seconds_since(start: Instant) -> u64 {
+    (start.elapsed() + SECOND / 2).as_secs()
+}
+
+/// Returns the seconds that the close has taken to fail.
+async fn failed_close(client: &Client) -> u64 {
+    let began = Instant::now();
+    client.close().await.unwrap_err();
+    seconds_since(began)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_on_a_dead_link_fits_30_seconds() {
+    let (mut found, mut expected) = (Vec::new(), Vec::new());
+    // The seconds of `run`, and those of `close`.
+    for (kind, jobs, seconds) in [
+        ("worker", &[][..], (5, 5)),
+        ("server", &[], (5, 5)),
+        ("worker", &["9"], (9 + 5, 5)),
+        ("worker", &["99"; 30], (15, 5 + 5)),
+        ("server", &["0", "9", "99"], (15, 5 + 5)),
+    ] {
+        for change in [|options| options, ClientOptions::separate_connections] {
+            let (broker, client) = pod(change).await;
+            let mut stopped = None;
+            let stop = async {
+                submit(&client, jobs).await;
+                stopped = Some((Instant::now(), kill_link(&broker)));
+            };
+            run(&client, kind, stop).await;
+            let took = seconds_since(stopped.as_ref().unwrap().0);
+            found.push((kind, (took, failed_close(&client).await)));
+            expected.push((kind, seconds));
+        }
+    }
+    assert_eq!(found, expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_goes_back_if_a_stop_gives_up_its_copy_or_reply() {
+    for kind in ["worker", "server"] {
+        let (broker, client) = pod(ClientOptions::separate_connections).await;
+        let began = Instant::now();
+        let stop = async {
+            submit(&client, &["99"]).await;
+            broker.clients().last().unwrap().stop_reading();
+        };
+        run(&client, kind, stop).await;
+        assert_eq!(seconds_since(began), 15, "{kind}");
+        failed_close(&client).await;
+        assert_eq!(broker.queue("work").ready(), 1, "{kind}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_still_declares_its_queues_stops_in_time() {
+    let (broker, client) = pod(|options| options).await;
+    create(&broker, typed("work.retry", QueueType::Classic)).await;
+    broker.queue("work.retry").make_unavailable();
+    let began = Instant::now();
+    let stop = async {
+        sleep(2 * SECOND).await;
+        drop(kill_link(&broker));
+    };
+    run(&client, "worker", stop).await;
+    assert_eq!(
+        (seconds_since(began), failed_close(&client).await),
+        (2 + 15, 5)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_close_waits_once_for_all_subscriptions_and_not_for_a_declaration() {
+    for (count, seconds) in [(0, 5), (3, 5 + 5)] {
+        let (broker, client) = pod(ClientOptions::separate_connections).await;
+        let mut subscriptions = Vec::new();
+        for _ in 0..count {
+            subscriptions.push(consume(&client, "work").await);
+        }
+        let _dead = kill_link(&broker);
+        subscriptions.pop();
+        let declare = client.declare(Topology::new().queue(typed("more", QueueType::Quorum)));
+        let (declared, took) = tokio::join!(declare, async {
+            sleep(SECOND).await;
+            failed_close(&client).await
+        });
+        assert!(declared.is_err());
+        assert_eq!((took, failed_close(&client).await), (seconds, 0));
+    }
+}
