@@ -266,10 +266,16 @@ struct Opener {
 
 impl Opener {
     async fn new(mut options: ConnectOptions) -> Result<Self, Error> {
+        let (hosts, _): (Vec<String>, Vec<u16>) =
+            options.addresses_or_default().into_iter().unzip();
         options.addresses = Vec::new();
         options.deadlines = options.deadlines.clamped();
         let tls = match options.tls.take() {
-            Some(tls) => Some(Connector::new(tls).await.map_err(ConfigError::from)?),
+            Some(tls) => Some(
+                Connector::new(tls, hosts)
+                    .await
+                    .map_err(ConfigError::from)?,
+            ),
             None => None,
         };
         Ok(Opener { options, tls })

@@ -21,7 +21,7 @@ pub(super) struct Secured<S> {
 pub(super) struct Hints;
 
 impl Connector {
-    pub(super) async fn new(_tls: Tls) -> Result<Self, TlsConfigError> {
+    pub(super) async fn new(_tls: Tls, _hosts: Vec<String>) -> Result<Self, TlsConfigError> {
         Err(TlsConfigError::FeatureMissing)
     }
 

@@ -33,6 +33,7 @@ mod encrypted;
 mod file;
 mod identity;
 mod pem;
+mod roots;
 mod setup;
 #[cfg(feature = "encrypted-keys")]
 mod traditional;
@@ -65,9 +66,9 @@ pub(super) struct Hints {
 }
 
 impl Connector {
-    /// Reads the PEM files and builds the rustls configuration.
-    pub(super) async fn new(tls: Tls) -> Result<Self, TlsConfigError> {
-        match tokio::task::spawn_blocking(move || setup::connector(&tls)).await {
+    /// Reads the PEM files and builds the rustls configuration for these hosts.
+    pub(super) async fn new(tls: Tls, hosts: Vec<String>) -> Result<Self, TlsConfigError> {
+        match tokio::task::spawn_blocking(move || setup::connector(&tls, &hosts)).await {
             Ok(result) => result,
             Err(error) => match error.try_into_panic() {
                 Ok(panic) => std::panic::resume_unwind(panic),
@@ -153,7 +154,8 @@ fn advice_for(error: &CertificateError) -> Option<&'static str> {
     let is = |name: &str| matches!(error, CertificateError::Other(it) if it.to_string() == name);
     Some(match error {
         CertificateError::UnknownIssuer => {
-            "give the authority's certificate to `Tls::ca_file` or `cacertfile`"
+            "give the authority's certificate to `Tls::ca_file` or `cacertfile`; one that is not \
+             marked as an authority vouches only for itself"
         }
         CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
             "it has no subjectAltName: get the server's own certificate from its operator, and give it \
@@ -169,12 +171,14 @@ fn advice_for(error: &CertificateError) -> Option<&'static str> {
              a certificate with SHA-1 can be given to `Tls::pin_file` or `cacertfile`"
         }
         _ if is("CaUsedAsEndEntity") => {
-            "it is marked as a certificate authority, and is not itself trusted: get it from the \
-             server's operator, and give it to `Tls::ca_file` or `cacertfile`"
+            "it is marked as a certificate authority, and is not itself trusted for this name: get \
+             it from the server's operator, and give it to `Tls::ca_file` or `cacertfile`, and its \
+             name to `Tls::server_name` or `server_name_indication`"
         }
         _ if is("UnsupportedCertVersion") => {
             "it or an intermediate certificate is of X.509 version 1: get the server's own \
-             certificate from its operator, and give it to `Tls::pin_file` or `cacertfile`"
+             certificate from its operator, and give it to `Tls::pin_file`, or to `cacertfile` if it \
+             has the name of the host or of `Tls::server_name`"
         }
         _ => return None,
     })

@@ -43,7 +43,7 @@ fn chain(pem: &str) -> Chain {
 }
 
 /// A server that asks for a certificate from `clients`, and does not check its own.
-fn server(files: &Certified, clients: &str) -> TlsAcceptor {
+pub(crate) fn server(files: &Certified, clients: &str) -> TlsAcceptor {
     let key: PrivateKeyDer<'_> = PrivateKeyDer::from_pem_file(&files.key).unwrap();
     let key = provider().key_provider.load_private_key(key).unwrap();
     let own: CertifiedKey = CertifiedKey::new(chain(&text(&files.certificate)), key);
@@ -58,7 +58,7 @@ fn server(files: &Certified, clients: &str) -> TlsAcceptor {
     Arc::new(config).into()
 }
 
-async fn shake(server: &TlsAcceptor, tls: Tls) -> Shaken {
+pub(crate) async fn shake(server: &TlsAcceptor, tls: Tls) -> Shaken {
     let (near, far) = tokio::io::duplex(1 << 16);
     let options: ConnectOptions = ConnectOptions::new().address("localhost", 1).tls(tls);
     // On a busy machine, a debug build takes long to decrypt a store.

@@ -23,6 +23,7 @@ macro_rules! on_each_broker {
 
 mod addresses;
 mod certificates;
+mod chains;
 mod deployed;
 mod early;
 mod login;

@@ -18,9 +18,20 @@ const EXTENSIONS: Tag = Tag::ContextSpecific {
 
 // Object identifiers, encoded.
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
+const KEY_USAGE: &[u8] = &[0x55, 29, 15];
 const SUBJECT_ALT_NAME: &[u8] = &[0x55, 29, 17];
+const BASIC_CONSTRAINTS: &[u8] = &[0x55, 29, 19];
 const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 29, 37];
 const SERVER_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 1];
+const NETSCAPE_TYPE: &[u8] = &[0x60, 0x86, 0x48, 1, 0x86, 0xf8, 0x42, 1, 1];
+
+// Flags in the first byte of the key usage, and of Netscape's type.
+const KEY_CERT_SIGN: u8 = 0x04;
+const SSL_CA: u8 = 0x04;
+
+// Kinds of alternative names.
+const DNS_NAME: TagNumber = TagNumber(2);
+const IP_ADDRESS: TagNumber = TagNumber(7);
 
 /// A field is decoded only when it is needed, so an oddity in another field does no harm.
 pub(super) struct Certificate<'d> {
@@ -28,6 +39,7 @@ pub(super) struct Certificate<'d> {
     pub(super) subject: AnyRef<'d>,
     /// The whole `SubjectPublicKeyInfo`.
     pub(super) public_key: &'d [u8],
+    is_version_1: bool,
     validity: AnyRef<'d>,
     extensions: Option<AnyRef<'d>>,
 }
@@ -42,11 +54,13 @@ impl<'d> Certificate<'d> {
 
     fn read_signed_part(reader: &mut impl der::Reader<'d>) -> der::Result<Self> {
         // Version 1 omits this field.
-        if Tag::peek(reader)? == VERSION {
+        let is_version_1: bool = Tag::peek(reader)? != VERSION;
+        if !is_version_1 {
             reader.tlv_bytes()?;
         }
         let (_serial, _algorithm) = (reader.tlv_bytes()?, reader.tlv_bytes()?);
         Ok(Certificate {
+            is_version_1,
             issuer: reader.decode()?,
             validity: reader.decode()?,
             subject: reader.decode()?,
@@ -81,6 +95,29 @@ impl<'d> Certificate<'d> {
         self.extension(SUBJECT_ALT_NAME).is_some()
     }
 
+    /// Whether an alternative name is that of a host. Some authorities have an e-mail address there.
+    pub(super) fn has_alt_host(&self) -> bool {
+        values(self.extension(SUBJECT_ALT_NAME).unwrap_or_default())
+            .flat_map(fields)
+            .any(|name| [DNS_NAME, IP_ADDRESS].contains(&name.tag().number()))
+    }
+
+    /// Whether it may issue certificates if it is trusted. The rules are those of OpenSSL, which
+    /// allow for roots that are older than basic constraints.
+    pub(super) fn is_authority(&self) -> bool {
+        let may_sign: Option<bool> = self.flag(KEY_USAGE, KEY_CERT_SIGN);
+        match (self.extension(BASIC_CONSTRAINTS), may_sign) {
+            (_, Some(false)) => false,
+            (Some(constraints), _) => values(constraints)
+                .flat_map(fields)
+                .next()
+                .is_some_and(|ca| ca.tag() == Tag::Boolean && matches!(ca.value(), [1..=u8::MAX])),
+            (None, Some(true)) => true,
+            (None, None) if self.is_version_1 => self.subject == self.issuer,
+            (None, None) => self.flag(NETSCAPE_TYPE, SSL_CA) == Some(true),
+        }
+    }
+
     /// Whether its purposes, if it lists any, include that of a TLS server.
     pub(super) fn is_for_servers(&self) -> bool {
         self.extension(EXTENDED_KEY_USAGE).is_none_or(|list| {
@@ -88,6 +125,12 @@ impl<'d> Certificate<'d> {
                 .flat_map(fields)
                 .any(|purpose| purpose.value() == SERVER_AUTH)
         })
+    }
+
+    /// Reads a flag of an extension that is a bit string. Returns `None` without that extension.
+    fn flag(&self, id: &'static [u8], mask: u8) -> Option<bool> {
+        let bits: Option<&[u8]> = values(self.extension(id)?).next().map(AnyRef::value);
+        Some(matches!(bits, Some([_unused_bits, first, ..]) if first & mask != 0))
     }
 
     fn extension(&self, id: &'static [u8]) -> Option<&'d [u8]> {

@@ -4,28 +4,34 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::client::Resumption;
 #[cfg(any(feature = "ring", feature = "aws-lc"))]
 use tokio_rustls::rustls::crypto;
 use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::version::{TLS12, TLS13};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
+use super::certificate::Certificate;
 use super::identity::client_certificate;
 use super::pem::{Contents, malformed};
-use super::verifier::{Roots, Trust, Verifier};
-use super::{CertificateRequest, Connector};
+use super::roots::Roots;
+use super::verifier::{Trust, Verifier, verify_own_name};
+use super::{CertificateRequest, Connector, Name};
 use crate::config::{self, Pem, Tls, TlsConfigError, TlsVersion, Verify};
 
 /// How long the platform's root certificates are cached before they are read again.
 const ROOTS_MAX_AGE: Duration = Duration::from_secs(60);
 
-pub(super) fn connector(tls: &Tls) -> Result<Connector, TlsConfigError> {
+pub(super) fn connector(tls: &Tls, hosts: &[String]) -> Result<Connector, TlsConfigError> {
     let name = match &tls.server_name {
         Some(config::ServerName::Name(name)) => Some(name.clone()),
         Some(config::ServerName::Disabled) | None => None,
     };
+    let names: Vec<Name> = hosts
+        .iter()
+        .filter_map(|host| Name::try_from(name.as_ref().unwrap_or(host).clone()).ok())
+        .collect();
     let provider = match &tls.rustls_config {
         Some(rustls_config) => rustls_config.crypto_provider().clone(),
         None => provider()?,
@@ -36,7 +42,7 @@ pub(super) fn connector(tls: &Tls) -> Result<Connector, TlsConfigError> {
     });
     let mut config = match &tls.rustls_config {
         Some(rustls_config) => rustls_config.clone(),
-        None => Arc::new(client_config(tls, provider, request.clone())?),
+        None => Arc::new(client_config(tls, &names, provider, request.clone())?),
     };
     if let Some(config::ServerName::Disabled) = tls.server_name {
         Arc::make_mut(&mut config).enable_sni = false;
@@ -78,6 +84,7 @@ fn built_in_provider() -> Option<Arc<CryptoProvider>> {
 
 fn client_config(
     tls: &Tls,
+    names: &[Name],
     provider: Arc<CryptoProvider>,
     request: Arc<CertificateRequest>,
 ) -> Result<ClientConfig, TlsConfigError> {
@@ -90,14 +97,21 @@ fn client_config(
         .map_err(|error| TlsConfigError::Provider {
             text: error.to_string(),
         })?;
-    let verifier: Verifier = Verifier {
-        trust: trust(tls)?,
-        algorithms: provider.signature_verification_algorithms,
+    let builder = match trust(tls)? {
+        Trust::Roots(roots) if !has_server_certificate(tls, &roots, names) => {
+            builder.with_root_certificates(roots.authorities.clone())
+        }
+        trust => {
+            let verifier: Verifier = Verifier {
+                trust,
+                algorithms: provider.signature_verification_algorithms,
+            };
+            builder
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(verifier))
+        }
     };
-    let mut config: ClientConfig = builder
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier))
-        .with_client_cert_resolver(request);
+    let mut config: ClientConfig = builder.with_client_cert_resolver(request);
     // Each connection builds its own configuration in order to pick up renewed certificates and keys, so there is never
     // a TLS session to resume. Disabling resumption saves the memory of the large default session cache.
     config.resumption = Resumption::disabled();
@@ -119,6 +133,20 @@ fn trust(tls: &Tls) -> Result<Trust, TlsConfigError> {
     }
 }
 
+/// Whether a server's own certificate is among `roots`. `openssl req -x509` marks such a certificate
+/// as an authority, so often only its name tells.
+fn has_server_certificate(tls: &Tls, roots: &Roots, names: &[Name]) -> bool {
+    // In the program's own files, one for another name counts too, so that the error blames the name.
+    let is_for_any_server = |der: &[u8]| {
+        Certificate::parse(der)
+            .is_some_and(|parsed| !parsed.is_authority() || parsed.has_alt_host())
+    };
+    roots.certificates.iter().any(|der| {
+        names.iter().any(|name| verify_own_name(der, name).is_ok())
+            || !tls.roots.is_empty() && is_for_any_server(der)
+    })
+}
+
 fn pins(tls: &Tls) -> Result<Vec<CertificateDer<'static>>, TlsConfigError> {
     let mut pins: Vec<CertificateDer<'static>> = Vec::new();
     for pem in &tls.pins {
@@ -131,16 +159,12 @@ fn roots(tls: &Tls) -> Result<Arc<Roots>, TlsConfigError> {
     if tls.roots.is_empty() {
         return platform_roots();
     }
-    let mut roots: Roots = Roots {
-        store: RootCertStore::empty(),
-        certificates: Vec::new(),
-    };
+    let mut roots: Roots = Roots::new();
     for pem in &tls.roots {
         let contents: Contents<'_> = Contents::read(pem, tls.passphrase.as_ref())?;
         for (number, certificate) in (1..).zip(contents.certificates()?) {
             let damaged = |_| malformed(pem, format!("certificate {number} is damaged"));
-            roots.store.add(certificate.clone()).map_err(damaged)?;
-            roots.certificates.push(certificate);
+            roots.add(certificate).map_err(damaged)?;
         }
     }
     Ok(Arc::new(roots))
@@ -171,14 +195,12 @@ fn platform_roots() -> Result<Arc<Roots>, TlsConfigError> {
         more.retain(|certificate| !found.certs.contains(certificate));
         found.certs.append(&mut more);
     }
-    let mut store = RootCertStore::empty();
+    let mut roots: Roots = Roots::new();
     // Skips the platform certificates that rustls cannot parse.
-    let (_, unusable) = store.add_parsable_certificates(found.certs.iter().cloned());
-    let roots = Arc::new(Roots {
-        store,
-        certificates: found.certs,
-    });
-    *cache = (!roots.store.is_empty()).then(|| (Instant::now(), roots.clone()));
+    let results = found.certs.into_iter().map(|der| roots.add(der));
+    let unusable: usize = results.filter(Result::is_err).count();
+    let roots: Arc<Roots> = Arc::new(roots);
+    *cache = (!roots.certificates.is_empty()).then(|| (Instant::now(), roots.clone()));
     // Unlocks before logging, because the program's `tracing` subscriber may open a connection and need this lock.
     drop(cache);
     let errors = found.errors;
@@ -189,7 +211,7 @@ fn platform_roots() -> Result<Arc<Roots>, TlsConfigError> {
             "some of the platform's authorities cannot be used"
         );
     }
-    if roots.store.is_empty() {
+    if roots.certificates.is_empty() {
         let errors: Vec<_> = errors.iter().map(|error| format!(": {error}")).collect();
         return Err(TlsConfigError::PlatformRoots {
             text: errors.concat(),
@@ -198,11 +220,39 @@ fn platform_roots() -> Result<Arc<Roots>, TlsConfigError> {
     Ok(roots)
 }
 
-#[cfg(all(test, not(any(feature = "ring", feature = "aws-lc"))))]
+#[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
+    #[cfg(any(feature = "ring", feature = "aws-lc"))]
+    fn ordinary_authorities_get_the_verifier_of_rustls() {
+        let sample = |name: &str| format!("../tests/tests/secure/samples/{name}.pem");
+        let trusting = |name: &str| Tls::new().ca_file(sample(name));
+        // The common name of `p521` is "P-521", and that of the others "localhost".
+        for (tls, host, is_of_rustls) in [
+            (Tls::new(), "mq2", true),
+            (trusting("p521"), "mq2", true),
+            (trusting("v1"), "mq2", true),
+            (trusting("v1"), "localhost", false),
+            (trusting("p521").server_name("p-521"), "mq2", false),
+            (trusting("own-ca"), "mq2", false),
+            (trusting("common-name-only"), "mq2", false),
+            (Tls::new().pin_file(sample("p521")), "mq2", false),
+            (Tls::new().verify(Verify::None), "mq2", false),
+        ] {
+            let connector = connector(&tls, &["mq1".into(), host.into()]).unwrap();
+            let shown = format!("{:?}", connector.config);
+            assert_eq!(
+                shown.contains("WebPkiServerVerifier"),
+                is_of_rustls,
+                "{tls:?}"
+            );
+        }
+    }
+
+    #[test]
+    #[cfg(not(any(feature = "ring", feature = "aws-lc")))]
     fn a_missing_crypto_provider_is_reported() {
         assert_eq!(provider().unwrap_err(), TlsConfigError::NoProvider);
     }

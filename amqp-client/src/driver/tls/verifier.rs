@@ -1,7 +1,7 @@
-//! Decides whether to accept the certificate of a server.
+//! Verifies what the verifier of rustls cannot: a pin, a server's own certificate, or nothing.
 //!
-//! rustls verifies each chain. A certificate that the user has named, byte for byte, needs no
-//! chain. In every case the server must sign the handshake with the key of its certificate.
+//! A certificate that the user has named, byte for byte, needs no chain. rustls verifies the chain
+//! of any other. In every case the server must sign the handshake with the key of its certificate.
 
 use std::sync::Arc;
 
@@ -15,10 +15,11 @@ use tokio_rustls::rustls::pki_types::{
 };
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::{
-    CertificateError, DigitallySignedStruct, Error, OtherError, RootCertStore, SignatureScheme,
+    CertificateError, DigitallySignedStruct, Error, OtherError, SignatureScheme,
 };
 
 use super::certificate::Certificate;
+use super::roots::Roots;
 
 #[derive(Debug)]
 pub(super) struct Verifier {
@@ -29,18 +30,11 @@ pub(super) struct Verifier {
 /// Which certificates are accepted.
 #[derive(Debug)]
 pub(super) enum Trust {
-    /// These and the ones that they have issued, if they are for the server's name.
+    /// These and what the authorities among them have issued, if they are for the server's name.
     Roots(Arc<Roots>),
     /// Only these, for any name.
     Pins(Vec<CertificateDer<'static>>),
     Any,
-}
-
-#[derive(Debug)]
-pub(super) struct Roots {
-    pub(super) store: RootCertStore,
-    /// The store keeps only the subject and the key of each.
-    pub(super) certificates: Vec<CertificateDer<'static>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -64,7 +58,7 @@ impl ServerCertVerifier for Verifier {
                 let parsed: ParsedCertificate<'_> = end_entity.try_into()?;
                 verify_server_cert_signed_by_trust_anchor(
                     &parsed,
-                    &roots.store,
+                    &roots.authorities,
                     intermediates,
                     now,
                     self.algorithms.all,
@@ -136,13 +130,22 @@ fn verify_trusted(
     verify_dates(&certificate, now)?;
     if certificate.has_extensions() {
         // This refuses an extension that is damaged, or critical and unknown.
-        let parsed: ParsedCertificate<'_> = der.try_into()?;
-        if !certificate.is_for_servers() {
-            return Err(CertificateError::InvalidPurpose.into());
-        }
-        if certificate.has_alt_names() {
-            return verify_server_name(&parsed, name);
-        }
+        ParsedCertificate::try_from(der)?;
+    }
+    if !certificate.is_for_servers() {
+        return Err(CertificateError::InvalidPurpose.into());
+    }
+    verify_own_name(der, name)
+}
+
+/// Checks the name in a certificate that is itself trusted.
+pub(super) fn verify_own_name(
+    der: &CertificateDer<'_>,
+    name: &ServerName<'_>,
+) -> Result<(), Error> {
+    let certificate: Certificate<'_> = parse(der)?;
+    if certificate.has_alt_names() {
+        return verify_server_name(&der.try_into()?, name);
     }
     // In a chain, a common name would escape the name constraints of the issuers. Here are none.
     let is_expected = |common_name: &[u8]| {
