@@ -192,7 +192,13 @@ impl ConnectOptions {
     /// refuses the credentials (403) or the virtual host (530), or client and server cannot agree on an authentication
     /// mechanism or on limits.
     pub fn address(mut self, host: impl Into<String>, port: u16) -> Self {
-        self.addresses.push((host.into(), port));
+        let mut host: String = host.into();
+        // A URI cannot be resolved, and its password must reach neither an error nor a name server.
+        let lowercase: String = host.to_ascii_lowercase();
+        if lowercase.contains("amqp://") || lowercase.contains("amqps://") {
+            host = "<a URI in place of a host>".to_owned();
+        }
+        self.addresses.push((host, port));
         self
     }
 
