@@ -10,7 +10,7 @@
 //!
 //! An unknown parameter is ignored, with a warning that shows its name. It is an error if it looks
 //! like a setting of TLS or of the login, such as `cacertfle`, `ssl` or `username`, or if it
-//! follows `password=`.
+//! follows `password=`. `transport=tls`, `protocol=ssl` and the like mean the same as `amqps://`.
 //!
 //! A text may also be a list of URIs that differ only in their hosts and ports, separated by commas, semicolons or white
 //! space. A byte order mark, white space and quotation marks around the text are ignored.
@@ -37,17 +37,20 @@ mod invisible;
 mod list;
 mod options;
 mod parameters;
+mod secrets;
+mod spelling;
 mod unknown;
 
 use address::Address;
 pub use error::{Part, UriError};
 use list::Piece;
 pub use parameters::Parameters;
+use parameters::Value;
 
 /// A parsed `amqp://` or `amqps://` URI. A part that the URI does not have is `None`.
 ///
-/// `Display` and `Debug` never show the password. Use [`Uri::to_string_with_password`] to get a string that includes
-/// it.
+/// `Display` and `Debug` never show a password, key or certificate. Use
+/// [`Uri::to_string_with_password`] to get a string that includes them.
 ///
 /// A URI can name several nodes of a cluster. [`ConnectOptions`](crate::ConnectOptions) made from it have all their
 /// addresses.
@@ -198,11 +201,12 @@ impl Uri {
         }
         let mut separator = '?';
         for (name, value) in self.parameters.pairs() {
-            text.push_str(&format!("{separator}{name}={}", encode(&value)));
+            let value: String = match value {
+                Value::Shown(value) => encode(&value),
+                Value::Hidden(secret) => show(&secret),
+            };
+            text.push_str(&format!("{separator}{name}={value}"));
             separator = '&';
-        }
-        if let Some(passphrase) = &self.parameters.password {
-            text.push_str(&format!("{separator}password={}", show(passphrase)));
         }
         text
     }
@@ -338,6 +342,10 @@ impl<'a> Components<'a> {
     }
 
     fn parse(&self, scheme: Scheme) -> Result<Uri, UriError> {
+        // Commas and colons alone are in order: `a,token:5672` names two hosts.
+        if self.addresses.contains(['=', '&', ';']) && secrets::is_in(self.addresses) {
+            return Err(UriError::MisplacedSecret { part: Part::Host });
+        }
         let addresses: Vec<Address> = Address::parse_list(self.addresses)?;
         if self.query_and_fragment.contains('#') {
             return Err(UriError::Fragment);
@@ -352,13 +360,15 @@ impl<'a> Components<'a> {
             .query_and_fragment
             .strip_prefix('?')
             .unwrap_or_default();
+        let vhost: Option<String> = self.vhost()?;
+        let (parameters, scheme) = Parameters::parse(query, scheme)?;
         Ok(Uri {
             scheme,
             username,
             password: password.map(Secret::from),
             addresses,
-            vhost: self.vhost()?,
-            parameters: Parameters::parse(query, scheme)?,
+            vhost,
+            parameters,
         })
     }
 
@@ -368,6 +378,11 @@ impl<'a> Components<'a> {
         };
         if segment.contains('/') && segment != "/" {
             return Err(UriError::PathSegments);
+        }
+        if secrets::is_in(segment) {
+            return Err(UriError::MisplacedSecret {
+                part: Part::VirtualHost,
+            });
         }
         let vhost = decode(segment, Part::VirtualHost)?;
         if vhost.len() > 255 {

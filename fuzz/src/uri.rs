@@ -28,8 +28,14 @@ fn check_accepted(uri: &Uri) {
     assert!(uri.vhost().is_none_or(|vhost| vhost.len() <= 255));
     assert_ne!(uri.port(), Some(0));
 
-    // What is shown depends on everything but what the password is. A `*` of any other part is escaped.
+    // A key in place of a path is hidden too, so its text does not come back.
     let shown = uri.to_string();
+    let hidden: usize = shown.matches("=***").count();
+    if hidden > usize::from(uri.parameters().password.is_some()) {
+        return;
+    }
+
+    // What is shown depends on everything but what the password is. A `*` of any other part is escaped.
     let to_string_with_password = |password| -> Uri {
         let text = shown.replacen(":***@", password, 1);
         text.parse().expect("its text with another password")

@@ -66,7 +66,7 @@ pub enum UriError {
         name.escape_debug()
     )]
     UnknownParameter {
-        /// The name of the parameter.
+        /// The name of the parameter. It ends with `...` where the rest may be a value.
         name: String,
     },
     /// A query parameter is given more than once.
@@ -119,6 +119,16 @@ pub enum UriError {
         character: char,
         /// The offset of the character in bytes.
         offset: usize,
+    },
+    /// A password has become a piece of another part, as in `?certfile=c.p12?password=secret`.
+    #[error(
+        "a password is misplaced in the {part} of the URI: parameters are written \
+         `?name=value&name=value`"
+    )]
+    #[non_exhaustive]
+    MisplacedSecret {
+        /// The part of the URI that contains the password.
+        part: Part,
     },
 }
 

@@ -79,8 +79,17 @@ impl ConnectOptions {
 fn tls(parameters: &Parameters) -> Tls {
     // Without `keyfile`, the key is read from `certfile`, because one file may hold both the certificate and the key.
     let certificate = parameters.certfile.as_ref();
+    let cadata: Option<Pem> = parameters
+        .cadata
+        .clone()
+        .map(|data| Pem::Memory(Arc::new(data), "value of `cadata`"));
     Tls {
-        roots: parameters.cacertfile.iter().map(Pem::file).collect(),
+        roots: parameters
+            .cacertfile
+            .iter()
+            .map(Pem::file)
+            .chain(cadata)
+            .collect(),
         certificate: certificate.map(Pem::file),
         key: parameters.keyfile.as_ref().or(certificate).map(Pem::file),
         passphrase: parameters.password.clone(),

@@ -1,11 +1,12 @@
 //! The query parameters of a URI.
 
+use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use super::{Part, Scheme, UriError, decode};
+use super::{Part, Scheme, UriError, decode, secrets, unknown};
 use crate::auth::{Sasl, Secret};
-use crate::config::{ServerName, Verify};
+use crate::config::{Pem, ServerName, Verify};
 
 /// How many intermediate certificates rustls allows in the chain of a server.
 const DEPTH: u32 = 6;
@@ -19,7 +20,9 @@ const DEPTH: u32 = 6;
 /// | `fail_if_no_peer_cert` | Accepts `true` and `false`. It is a setting for servers, and has no effect on a client. |
 /// | `customize_hostname_check` | Accepts `https`. The client always allows wildcard certificates. |
 /// | `depth` | Accepts 6 or more. The client allows up to 6 intermediate certificates, and refuses a lower limit because it cannot enforce one. |
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+///
+/// The client also honours aio-pika's `cadata`, which has the authorities to trust in base64.
+#[derive(Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Parameters {
     /// `heartbeat`, in seconds; 0 turns heartbeats off.
@@ -46,22 +49,51 @@ pub struct Parameters {
     pub verify: Option<Verify>,
     /// `server_name_indication`: a name, or `disable`.
     pub server_name_indication: Option<ServerName>,
+    pub(super) cadata: Option<Secret>,
+}
+
+/// Hides the passphrase, and a key or certificate that stands in place of its path.
+impl fmt::Debug for Parameters {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut fields: fmt::DebugStruct<'_, '_> = f.debug_struct("Parameters");
+        for (name, value) in self.pairs() {
+            match value {
+                Value::Shown(text) => fields.field(name, &text),
+                Value::Hidden(secret) => fields.field(name, &secret),
+            };
+        }
+        fields.finish()
+    }
+}
+
+/// The value of a parameter, for output.
+pub(super) enum Value {
+    Shown(String),
+    Hidden(Secret),
 }
 
 impl Parameters {
-    pub(super) fn parse(query: &str, scheme: Scheme) -> Result<Self, UriError> {
+    /// Also returns the scheme that applies, because a parameter can ask for TLS.
+    pub(super) fn parse(query: &str, scheme: Scheme) -> Result<(Self, Scheme), UriError> {
+        let (for_tls, pairs): (Vec<_>, Vec<_>) = decode_pairs(query)?
+            .into_iter()
+            .partition(|(name, value)| unknown::selects_tls(name, value));
+        let scheme: Scheme = match for_tls.is_empty() {
+            true => scheme,
+            false => Scheme::Amqps,
+        };
         let mut parameters = Parameters::default();
         // Before an `@`, the query may be the rest of a password with an unescaped `?`.
         let may_be_password: bool = query.contains('@');
-        for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let name = decode(name, Part::Query)?;
-            let value = decode(value, Part::Query)?;
-            let may_ignore: bool = !may_be_password && super::unknown::is_harmless(&name, &value);
+        for (name, value) in pairs {
+            let may_ignore: bool = !may_be_password && unknown::is_harmless(&name, &value, scheme);
+            // An ignored value is never shown, and it may well be the URL of a proxy with its login.
+            let is_other_url: bool = may_ignore && value.contains("://");
+            if name != "password" && !is_other_url && secrets::is_in(&value) {
+                return Err(UriError::MisplacedSecret { part: Part::Query });
+            }
             match parameters.set(&name, value, scheme) {
-                Err(UriError::UnknownParameter { name }) if may_ignore => {
-                    super::unknown::warn(&name)
-                }
+                Err(UriError::UnknownParameter { .. }) if may_ignore => unknown::warn(&name),
                 result => result?,
             }
         }
@@ -74,7 +106,7 @@ impl Parameters {
         if parameters.password.is_some() && files.into_iter().all(Option::is_none) {
             return Err(UriError::KeyPassword);
         }
-        Ok(parameters)
+        Ok((parameters, scheme))
     }
 
     fn set(&mut self, name: &str, value: String, scheme: Scheme) -> Result<(), UriError> {
@@ -117,6 +149,12 @@ impl Parameters {
                 Ok(())
             }
             "cacertfile" => set_once(tls("cacertfile")?, &mut self.cacertfile, || path(value)),
+            "cadata" => set_once(tls("cadata")?, &mut self.cadata, || {
+                match value.is_empty() {
+                    true => Err("certificates in base64"),
+                    false => Ok(value.into()),
+                }
+            }),
             "certfile" => set_once(tls("certfile")?, &mut self.certfile, || path(value)),
             "keyfile" => set_once(tls("keyfile")?, &mut self.keyfile, || path(value)),
             "verify" => set_once(tls("verify")?, &mut self.verify, || match value.as_str() {
@@ -157,13 +195,11 @@ impl Parameters {
                 name: "password",
                 expected: "followed only by known parameters: an `&` in it is written %26",
             }),
-            _ => Err(UriError::UnknownParameter {
-                name: name.to_owned(),
-            }),
+            _ => Err(unknown::error(name)),
         }
     }
 
-    pub(super) fn pairs(&self) -> Vec<(&'static str, String)> {
+    pub(super) fn pairs(&self) -> Vec<(&'static str, Value)> {
         let verify = self.verify.map(|verify| match verify {
             Verify::Peer => "verify_peer".to_owned(),
             Verify::None => "verify_none".to_owned(),
@@ -194,11 +230,32 @@ impl Parameters {
         ];
         let mechanisms = self.auth_mechanisms.iter();
         pairs.extend(mechanisms.map(|sasl| ("auth_mechanism", Some(sasl.uri_name().to_owned()))));
+        let secrets = [("cadata", &self.cadata), ("password", &self.password)]
+            .into_iter()
+            .filter_map(|(name, secret)| Some((name, Value::Hidden(secret.clone()?))));
         pairs
             .into_iter()
-            .filter_map(|(name, value)| Some((name, value?)))
+            .filter_map(|(name, text)| Some((name, hide_data(text?))))
+            .chain(secrets)
             .collect()
     }
+}
+
+/// Hides a key or certificate that stands in place of its path.
+fn hide_data(text: String) -> Value {
+    match Pem::file(&text) {
+        Pem::File(_) => Value::Shown(text),
+        Pem::Memory(..) => Value::Hidden(text.into()),
+    }
+}
+
+fn decode_pairs(query: &str) -> Result<Vec<(String, String)>, UriError> {
+    query
+        .split('&')
+        .filter(|pair| !pair.is_empty())
+        .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+        .map(|(name, value)| Ok((decode(name, Part::Query)?, decode(value, Part::Query)?)))
+        .collect()
 }
 
 fn set_once<T>(

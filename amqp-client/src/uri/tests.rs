@@ -473,7 +473,7 @@ fn faulty_clusters_are_refused() {
 #[test]
 fn an_unknown_parameter_is_shown_on_one_line() {
     let shown: String = error("amqp://host?ssl%0Ab%1B=1").to_string();
-    assert!(shown.starts_with(r"unknown URI parameter `ssl\nb\u{1b}`"));
+    assert!(shown.starts_with("unknown URI parameter `ssl...`"));
     assert!(shown.contains("TLS or the login"), "{shown}");
 }
 
@@ -488,6 +488,7 @@ fn all_parameters_are_parsed() {
         uri.parameters(),
         &Parameters {
             password: None,
+            cadata: None,
             heartbeat: Some(5),
             connection_timeout: Some(Duration::from_secs(10)),
             channel_max: Some(100),
@@ -786,10 +787,10 @@ prop_compose! {
             vec![Sasl::AmqPlain, Sasl::External, Sasl::Plain, Sasl::Anonymous], 0..=4
         ).prop_shuffle(),
         cacertfile in proptest::option::of(
-            any_text().prop_filter("a path", |path| !path.is_empty())
+            any_text().prop_filter("a path", |path| !path.is_empty() && !secrets::is_in(path))
         ),
-        certfile in proptest::option::of("[a-z/+&=%]{1,20}"),
-        keyfile in proptest::option::of("[a-z/+&=%]{1,20}"),
+        certfile in proptest::option::of("[a-o/+&=%]{1,20}"),
+        keyfile in proptest::option::of("[a-o/+&=%]{1,20}"),
         verify in proptest::option::of(prop_oneof![Just(Verify::Peer), Just(Verify::None)]),
         server_name_indication in proptest::option::of(prop_oneof![
             Just(ServerName::Disabled),
@@ -799,6 +800,7 @@ prop_compose! {
         let connection_timeout = connection_timeout.map(|ms| Duration::from_millis(ms.into()));
         Parameters {
             password: None,
+            cadata: None,
             heartbeat, connection_timeout, channel_max, frame_max, auth_mechanisms,
             cacertfile, certfile, keyfile, verify, server_name_indication,
         }

@@ -32,3 +32,4 @@ mod secrets;
 mod tls;
 mod tls_settings;
 mod transports;
+mod uris;

@@ -35,6 +35,7 @@ pub(super) fn uri(error: &UriError) -> &'static str {
         | UriError::RepeatedParameter { .. }
         | UriError::ParameterValue { .. }
         | UriError::KeyPassword
+        | UriError::MisplacedSecret { .. }
         | UriError::TlsParameter { .. } => "bad parameter",
         UriError::Differs { .. } | UriError::EmptyList | UriError::EmptyAddress => "bad list",
     }
