@@ -4,7 +4,7 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 
 use amqp_codec::ShortStr;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
-use url::{Host, Url};
+use url::{Host, Position, Url};
 
 use crate::connection::Login;
 
@@ -36,9 +36,9 @@ pub enum TargetError {
     /// Not UTF-8 when percent-decoded.
     #[error("the {0} is not UTF-8")]
     NotUtf8(&'static str),
-    /// A path of more than one segment, or a name above 255 bytes.
+    /// A path of more than one segment, a name above 255 bytes, or one with `password=` in it.
     #[error(
-        "the virtual host {0:?} is not one segment of at most 255 bytes; write a slash in it as %2f"
+        "the virtual host {0:?} is not one segment of at most 255 bytes; write a slash in it as %2f, and = as %3d"
     )]
     Vhost(String),
     /// The host has no address.
@@ -69,6 +69,10 @@ impl Target {
             "amqps" => return Err(TargetError::Tls),
             other => return Err(TargetError::Scheme(other.to_owned())),
         }
+        // An unescaped character or a wrong separator puts a password into the host or the path.
+        let may_be_secret: bool = url[Position::BeforeHost..].contains('@')
+            || url[Position::BeforeHost..Position::AfterPath].contains(['=', '&', ';']);
+        let quote = |part: &str| if may_be_secret { "***" } else { part }.to_owned();
         let decode = |text: &str, what| {
             percent_decode_str(text)
                 .decode_utf8()
@@ -85,10 +89,15 @@ impl Target {
         };
         let vhost = match url.path().strip_prefix('/') {
             None | Some("") => "/".to_owned(),
-            Some(path) if path.contains('/') => return Err(TargetError::Vhost(path.to_owned())),
+            Some(path) if path.contains('/') => return Err(TargetError::Vhost(quote(path))),
+            // Reports show the virtual host, and the broker repeats it.
+            Some(path) if path.to_ascii_lowercase().contains("password=") => {
+                return Err(TargetError::Vhost(quote(path)));
+            }
             Some(path) => decode(path, "virtual host")?,
         };
-        let vhost = ShortStr::try_from(vhost.clone()).map_err(|_| TargetError::Vhost(vhost))?;
+        let vhost =
+            ShortStr::try_from(vhost.clone()).map_err(|_| TargetError::Vhost(quote(&vhost)))?;
         let port = url.port().unwrap_or(5672);
         let host = match url.host() {
             None => "localhost".to_owned(),
@@ -96,7 +105,7 @@ impl Target {
             Some(host) => host.to_string(),
         };
         let no_address = |error: String| TargetError::Host {
-            host: host.clone(),
+            host: quote(&host),
             error,
         };
         let address = (host.as_str(), port)

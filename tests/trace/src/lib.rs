@@ -20,4 +20,4 @@ pub use describe::Described;
 pub use line::Format;
 pub use proxy::serve;
 #[doc(hidden)]
-pub use proxy::summarize;
+pub use proxy::{refuse_uri, summarize};

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use amqp_trace::{Format, interrupt, serve, summarize};
+use amqp_trace::{Format, interrupt, refuse_uri, serve, summarize};
 use clap::Parser;
 use tokio::net::TcpListener;
 
@@ -26,6 +26,10 @@ struct Arguments {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
+    // This comes first, because clap quotes an argument that it does not expect.
+    for argument in std::env::args_os().skip(1) {
+        refuse_uri(&argument.to_string_lossy()).map_err(|error| error.to_string())?;
+    }
     let Arguments {
         broker,
         listen,

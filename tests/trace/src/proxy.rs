@@ -27,7 +27,8 @@ type SharedSummary = Arc<Mutex<Summary<AutoStream<Stdout>>>>;
 /// Connects each client of the listener to the broker, and prints what both send.
 ///
 /// # Errors
-/// The socket does not listen. Other errors, such as a lack of file descriptors, are waited out.
+/// `broker` is a URI instead of a host and a port, or the socket does not listen. Other errors, such
+/// as a lack of file descriptors, are waited out.
 pub async fn serve(listener: TcpListener, broker: String, format: Format) -> io::Result<()> {
     listen(listener, broker, format, None).await
 }
@@ -52,12 +53,25 @@ pub async fn summarize(
     summary.finish(Some(now()))
 }
 
+/// Keeps the password of a URI out of the errors that quote an address.
+///
+/// # Errors
+/// `address` has a scheme, a login or a query.
+pub fn refuse_uri(address: &str) -> io::Result<()> {
+    if address.contains("://") || address.contains(['@', '?']) {
+        let text: &str = "an address is a host and a port, as in localhost:5672, not a URI";
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
+    }
+    Ok(())
+}
+
 async fn listen(
     listener: TcpListener,
     broker: String,
     format: Format,
     summary: Option<SharedSummary>,
 ) -> io::Result<()> {
+    refuse_uri(&broker)?;
     for connection in 1_u64.. {
         let (client, address) = accept(&listener).await?;
         let sides: [Side; 2] = [Role::Client, Role::Broker].map(|role| Side {

@@ -197,3 +197,33 @@ fn both_programs_tell_their_version() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_uri_in_place_of_an_address_is_refused_and_not_shown() {
+    let uri = "amqp://app:xyzzy@127.0.0.1/orders";
+    for (program, arguments) in [
+        (PROXY, &["127.0.0.1:0", "--listen", uri][..]),
+        (PROXY, &["127.0.0.1:0", uri]),
+        (PROXY, &[uri, "--listen", "no port"]),
+        (PROXY, &["app:xyzzy@127.0.0.1", "--listen", "no port"]),
+        (env!("CARGO_BIN_EXE_amqp-decode"), &[uri]),
+    ] {
+        let output = Command::new(program).args(arguments).output().unwrap();
+        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(
+            said.contains("not a URI") && !said.contains("xyzzy"),
+            "{said}"
+        );
+        assert!(!output.status.success());
+    }
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let serve = amqp_trace::serve(listener, uri.to_owned(), amqp_trace::Format::Text);
+    let ended = tokio::time::timeout(std::time::Duration::from_secs(60), serve).await;
+    assert!(
+        ended
+            .unwrap()
+            .unwrap_err()
+            .to_string()
+            .contains("not a URI")
+    );
+}

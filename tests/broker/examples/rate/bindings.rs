@@ -2,18 +2,19 @@
 
 use std::time::{Duration, Instant};
 
-use amqp_client::{Binding, Confirm, Connection, Message, QueueDeclare};
+use amqp_client::{Binding, Confirm, Connection, Message, QueueDeclare, Uri};
 
 use crate::{Failure, IN_FLIGHT, ROUNDS, acked};
 
 pub(crate) async fn measure(url: &str) -> Result<(), Failure> {
+    let masked: Uri = url.parse()?;
     for queues in [1_000, 10_000] {
         let mut times: (Vec<Duration>, Vec<Duration>) = Default::default();
         for _ in 0..ROUNDS {
             times.extend([round(url, queues).await?]);
         }
         let (publish, close) = (median(times.0), median(times.1));
-        println!("{url}: {queues} queues: a publish {publish:.1?}, the close {close:.1?}");
+        println!("{masked}: {queues} queues: a publish {publish:.1?}, the close {close:.1?}");
     }
     Ok(())
 }

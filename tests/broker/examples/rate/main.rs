@@ -11,7 +11,7 @@ use std::error::Error;
 use std::time::Instant;
 
 use amqp_client::codec::table;
-use amqp_client::{ConfirmOptions, Connection, Consume, Message, Outcome, QueueDeclare};
+use amqp_client::{ConfirmOptions, Connection, Consume, Message, Outcome, QueueDeclare, Uri};
 
 const MESSAGES: usize = 100_000;
 const IN_FLIGHT: usize = 1_000;
@@ -38,6 +38,8 @@ async fn main() -> Result<(), Failure> {
         }
     }
     for (url, mut rates) in urls.iter().zip(rates) {
+        // Unlike the text, a `Uri` hides its password.
+        let url: Uri = url.parse()?;
         rates.sort_unstable();
         println!(
             "{url}: {} messages/s ({} to {})",

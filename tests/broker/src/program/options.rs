@@ -66,6 +66,10 @@ impl Task {
                         env!("CARGO_PKG_VERSION")
                     )));
                 }
+                // The other errors quote the argument, which may have a password.
+                Value(text) if text.to_string_lossy().contains(['/', '@']) => {
+                    return Err("the address is a port, or a host and a port, not a URI".into());
+                }
                 Value(text) if options.address.is_none() => {
                     options.address = Some(text.parse_with(address)?)
                 }

@@ -92,3 +92,18 @@ impl Program {
             .clone()
     }
 }
+
+#[tokio::test]
+async fn a_uri_in_place_of_an_address_is_not_shown() {
+    for arguments in [
+        "amqp://app:xyzzy@127.0.0.1:0",
+        "0 amqp://127.0.0.1?password=xyzzy",
+    ] {
+        let output = spawn(arguments).wait_with_output().await.unwrap();
+        let said = String::from_utf8(output.stderr).unwrap();
+        assert!(
+            said.contains("not a URI") && !said.contains("xyzzy"),
+            "{said}"
+        );
+    }
+}

@@ -30,6 +30,28 @@ async fn outputs(arguments: &[&str]) -> (i32, String, String) {
     (status, text(&output.stdout), text(&output.stderr))
 }
 
+/// A host with two dots in a row is not looked up.
+#[tokio::test]
+async fn a_complaint_shows_no_password() {
+    let broker = amqp_broker::Broker::start().await.expect("a free port");
+    let with_vhost = format!("amqp://{}/v&password=xyzzy", broker.address());
+    let mut shown = Vec::new();
+    for arguments in [
+        &["amqp://app:xyzzy@a..b"][..],
+        &["fuzz", "x", "amqp://app:xyzzy@a..b"],
+        &["--url", "amqp://app:12/xyzzy/3@a..b"],
+        &["--url", "amqp://app:1@xyzzy..2/3@a..b"],
+        &["--url", &with_vhost],
+        &["--url", "amqp://a..b&password=xyzzy"],
+        &["--url", "amqp://a..b/v&certfile=/c&password=xyzzy"],
+    ] {
+        let (status, said) = program(arguments).await;
+        assert!(status >= 2, "{said}");
+        shown.extend(said.contains("xyzzy").then_some(said));
+    }
+    assert_eq!(shown, [""; 0]);
+}
+
 #[tokio::test]
 async fn wrong_arguments() {
     for (arguments, complaint) in [

@@ -97,6 +97,10 @@ enum Failure {
 impl Failure {
     fn in_file(self, path: Option<&Path>) -> Self {
         match path {
+            // It may have a password.
+            Some(path) if path.to_string_lossy().contains("://") && !path.exists() => {
+                Self::Unreadable("the input is a file, not a URI: amqp-trace watches a live broker")
+            }
             Some(path) => Self::InFile(path.into(), Box::new(self)),
             None => self,
         }
