@@ -2,6 +2,7 @@
 //! libFuzzer calls it without end (`fuzz_targets/`), and the tests with all that is in `corpus/` and `regressions/`.
 
 mod capture;
+mod certificates;
 mod connection;
 mod content;
 mod conversation;
@@ -16,7 +17,12 @@ mod tables;
 mod uri;
 mod watch;
 
+// For the client's sources that `certificates` includes.
+extern crate self as tokio_rustls;
+use certificates::host::{auth, config, error, rustls};
+
 pub use capture::capture;
+pub use certificates::certificates;
 pub use connection::{connection, connection_with};
 pub use content::content;
 pub use conversation::SEPARATOR;
@@ -33,7 +39,7 @@ pub use uri::uri;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All of them.
-pub const TARGETS: [Target; 11] = [
+pub const TARGETS: [Target; 12] = [
     ("frames", frames),
     ("methods", methods),
     ("properties", properties),
@@ -45,6 +51,7 @@ pub const TARGETS: [Target; 11] = [
     ("server", server),
     ("differential", differential),
     ("capture", capture),
+    ("certificates", certificates),
 ];
 
 /// What `encode` writes.

@@ -77,6 +77,7 @@ macro_rules! replay {
 
 replay! {
     frames methods properties tables content round_trip uri connection server differential capture
+    certificates
 }
 
 /// The files and folders in a folder, without what follows the point.

@@ -7,13 +7,14 @@ mod uris;
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use amqp_codec::conversation::{self, Violation};
 use amqp_codec::{
     Frame, Limits, Method, MethodFields, ProtocolHeader, RawFrame, basic, channel, connection,
     frame, short,
 };
+use rustls_pki_types::pem::{PemObject, SectionKind};
 
 /// A stream of one direction, with a name.
 type Named = (String, Vec<u8>);
@@ -35,6 +36,7 @@ fn main() -> Done {
     }
     payloads(&streams)?;
     conversations()?;
+    certificates()?;
     for (name, input) in differences::all()? {
         seed("differential", &name.replace(' ', "-"), &[&input])?;
     }
@@ -51,6 +53,21 @@ fn seed(target: &str, name: &str, parts: &[&[u8]]) -> Done {
     fs::create_dir_all(&folder)?;
     fs::write(folder.join(name), parts.concat())?;
     Ok(())
+}
+
+/// Samples of the TLS tests: as they are, in DER, and all in one file.
+fn certificates() -> Done {
+    let samples: PathBuf =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/tests/secure/samples");
+    let mut bundle: Vec<u8> = Vec::new();
+    for name in ["own-ca.pem", "self-signed.pem", "v1.pem", "p256.key"] {
+        let pem: Vec<u8> = fs::read(samples.join(name))?;
+        let (_, der) = <(SectionKind, Vec<u8>)>::from_pem_slice(&pem).map_err(|_| name)?;
+        seed("certificates", name, &[&pem])?;
+        seed("certificates", &format!("{name}.der"), &[&der])?;
+        bundle.extend(pem);
+    }
+    seed("certificates", "bundle", &[&bundle])
 }
 
 /// A conversation for each violation, and a few valid ones.
