@@ -120,6 +120,7 @@ async fn recover(parts: &Parts, mut first: Option<(Link, Arc<Session>)>) {
             never = upkeep::keep_spare(parts, &session, &link.connect) => match never {},
         }
         let closed = link.connection.closed().await;
+        connections.note_end(&session.main, &closed);
         connections.quarantine.find_suspects(&closed);
         parts.topology.disconnected(&closed);
         parts.recorder.blocked(false);

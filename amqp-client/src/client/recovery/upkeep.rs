@@ -154,6 +154,10 @@ pub(super) async fn keep_second(
         if let Some((pool, expires)) = open(parts, session, &session.second, connect, delay).await {
             let began = Instant::now();
             tend(parts, session, &pool, expires).await;
+            if parts.connections.options.publishes_separately() {
+                let closed: Arc<Closed> = pool.connection.closed().await;
+                parts.connections.note_end(&pool, &closed);
+            }
             backoff.reset_if_lasted(began.elapsed());
             sleep(backoff.next()).await;
         }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::lazy::runtime_ended;
 use super::links::Session;
-use super::mistakes::is_mistake;
+use super::mistakes::{is_late_refusal, is_mistake};
 use super::pool::Pool;
 use super::quarantine::{Quarantine, Reading, Suspect};
 use super::watched::Watched;
@@ -76,6 +76,9 @@ pub(in crate::client) struct Connections {
     pub(in crate::client) closing: tokio::sync::Mutex<Vec<Connection>>,
     /// The last attempt to open a connection that calls wait for, unless it has succeeded.
     last_failure: Mutex<Option<Arc<Error>>>,
+    /// How the last such connection has ended, and whether the broker has thereby refused it. The
+    /// next handshake does not clear this, because that connection may end in the same way.
+    last_end: Mutex<Option<(Arc<Error>, bool)>>,
     /// The last end of a connection whose broker has violated the protocol, and when its report began.
     violation: Mutex<Option<(Instant, Arc<Closed>)>>,
     discards: Discards,
@@ -93,6 +96,7 @@ impl Connections {
             consuming: Watched::new(true),
             closing: tokio::sync::Mutex::default(),
             last_failure: Mutex::new(None),
+            last_end: Mutex::new(None),
             violation: Mutex::new(None),
             discards: Discards::default(),
         }
@@ -117,6 +121,15 @@ impl Connections {
         self.last_failure.lock().clone()
     }
 
+    /// Notes the end of a connection that calls wait for.
+    pub(in crate::client) fn note_end(&self, pool: &Pool, closed: &Arc<Closed>) {
+        let error: Error = UsageError::ConnectionClosed(closed.clone()).into();
+        let is_refusal: bool = !pool.was_used() && is_late_refusal(closed);
+        // The error of an application's transport is dropped outside of the lock.
+        let old = self.last_end.lock().replace((Arc::new(error), is_refusal));
+        drop(old);
+    }
+
     /// Begins to report this end of a connection, if the broker has violated the protocol.
     pub(in crate::client) fn note_violation(&self, closed: &Arc<Closed>) {
         if matches!(closed.cause, Some(CloseCause::Violation(_))) {
@@ -131,12 +144,18 @@ impl Connections {
 
     /// Returns the last failure if waiting cannot change it.
     pub(in crate::client) fn last_mistake(&self) -> Option<Arc<Error>> {
-        self.last_failure().filter(|it| is_mistake(it))
+        if let Some(failure) = self.last_failure() {
+            return is_mistake(&failure).then_some(failure);
+        }
+        let (end, is_refusal) = self.last_end.lock().clone()?;
+        (is_refusal && self.pool_now().is_none()).then_some(end)
     }
 
     /// Returns the error for a call that has waited for a connection until its deadline.
     pub(in crate::client) fn no_connection(&self) -> Error {
-        Error::no_connection(self.options.call_deadline(), self.last_failure())
+        let last_end = || self.last_end.lock().clone().map(|(end, _)| end);
+        let cause: Option<Arc<Error>> = self.last_failure().or_else(last_end);
+        Error::no_connection(self.options.call_deadline(), cause)
     }
 
     /// Changes the state, unless the client is closed. Returns whether the state was changed.

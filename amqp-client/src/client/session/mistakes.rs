@@ -1,8 +1,11 @@
 //! Tells a mistake in the setup from an outage, by the error of an attempt to connect.
 
-use amqp_codec::ReplyCode;
+use amqp_codec::{MethodId, ReplyCode};
 
-use crate::error::{Attempt, AttemptError, Error, ErrorKind, HandshakeError, TlsError, TlsReason};
+use crate::client::broker_errors::Verdict;
+use crate::error::{
+    Attempt, AttemptError, Closed, Error, ErrorKind, HandshakeError, TlsError, TlsReason,
+};
 
 /// Whether waiting cannot change the result of this attempt.
 pub(in crate::client) fn is_mistake(error: &Error) -> bool {
@@ -20,6 +23,19 @@ pub(in crate::client) fn is_mistake(error: &Error) -> bool {
         Some(error) => is_wrong_login(error) || is_wrong_server(error) && is_unanimous,
         None => error.kind() == ErrorKind::Config || error.kind() == ErrorKind::Tls && is_unanimous,
     }
+}
+
+/// Whether the broker has refused a connection as such, although it has completed the handshake.
+pub(super) fn is_late_refusal(closed: &Closed) -> bool {
+    let names_no_call: bool = matches!(
+        closed.method,
+        None | Some(MethodId::CONNECTION_OPEN | MethodId::CHANNEL_OPEN)
+    );
+    is_refusal(closed) && names_no_call && Verdict::of_close(closed) == Verdict::Refused
+}
+
+fn is_refusal(closed: &Closed) -> bool {
+    [ReplyCode::ACCESS_REFUSED, ReplyCode::NOT_ALLOWED].contains(&closed.code)
 }
 
 /// One node gives these answers for its whole cluster.
@@ -41,9 +57,7 @@ fn is_wrong_server(error: &HandshakeError) -> bool {
         | HandshakeError::TlsExpected
         | HandshakeError::NotAmqp(_)
         | HandshakeError::Version { .. } => true,
-        HandshakeError::Closed { closed, .. } => {
-            [ReplyCode::ACCESS_REFUSED, ReplyCode::NOT_ALLOWED].contains(&closed.code)
-        }
+        HandshakeError::Closed { closed, .. } => is_refusal(closed),
         _ => false,
     }
 }

@@ -11,6 +11,7 @@ use crate::support::*;
 
 mod bindings;
 mod channels;
+mod closed_at_once;
 mod connecting;
 mod connections;
 mod consumers;
