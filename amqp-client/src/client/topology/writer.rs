@@ -91,12 +91,12 @@ impl Writer {
     /// Runs jobs until the main connection ends.
     pub(in crate::client) async fn write(&self, session: &Arc<Session>) {
         let connection = &session.main.connection;
-        let lanes = (session.main.channel_max() / 4).clamp(1, LANES);
         let mut jobs = JoinSet::new();
         // The channels of the jobs that have just ended.
         let mut free: Vec<Channel> = Vec::new();
         let mut has_had_channel = false;
         while connection.is_open() {
+            let lanes = (session.main.channel_max() / 4).clamp(1, LANES);
             while let Some(job) = self.update(|plan, now| plan.next_job(lanes, now)) {
                 let channel = if job.on_spare { None } else { free.pop() };
                 let session = session.clone();
