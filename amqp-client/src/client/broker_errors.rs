@@ -27,7 +27,10 @@ impl Verdict {
         }
         match closed.reason {
             Reason::NoQueue | Reason::NoExchange => Verdict::Gone,
-            Reason::QueueDown | Reason::QueueBypassed | Reason::LowOnDisk => Verdict::Unavailable,
+            Reason::QueueDown
+            | Reason::QueueBypassed
+            | Reason::LowOnDisk
+            | Reason::ChannelLimit(_) => Verdict::Unavailable,
             Reason::InExclusiveUse => Verdict::Locked,
             Reason::Denied { cause, .. } => match cause {
                 Denial::NoPermission => Verdict::Refused,
@@ -104,6 +107,14 @@ pub(super) fn refuses_transient_queues(closed: &Closed) -> bool {
 /// Whether the broker refuses all publishes and new queues until it has more disk space.
 pub(super) fn is_low_on_disk(closed: &Closed) -> bool {
     closed.reason == Reason::LowOnDisk
+}
+
+/// Returns how many channels the user or the node may have, if one more has cost the connection.
+pub(super) fn channel_limit(closed: &Closed) -> Option<usize> {
+    match closed.reason {
+        Reason::ChannelLimit(limit) => Some(limit),
+        _ => None,
+    }
 }
 
 /// Whether a call has failed as it does while the node of its queue is down. After a node was
@@ -212,6 +223,23 @@ mod tests {
                     "{text}"
                 );
             }
+        }
+    }
+
+    #[test]
+    fn a_limit_on_channels_is_read_after_the_name() {
+        #[rustfmt::skip]
+        let ends = [
+            ("for user 'of 3' has reached the maximum allowed user limit of 10", Some(10)),
+            ("for user 'u' has reached the maximum allowed user limit of (0)", Some(0)),
+            ("on node 'a@b' has reached the maximum allowed limit of 500", Some(500)),
+            ("for user 'u' has reached the maximum allowed user limit of 1...", Some(usize::MAX)),
+            ("(7) has reached the negotiated channel_max (7)", None),
+        ];
+        for (end, limit) in ends {
+            let text = format!("NOT_ALLOWED - number of channels opened {end}");
+            let closed = closed(530, &text, MethodId::default());
+            assert_eq!(channel_limit(&closed), limit, "{text}");
         }
     }
 

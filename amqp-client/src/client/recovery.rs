@@ -3,6 +3,7 @@
 //! On a new connection, the topology comes first, then the subscriptions, then the calls of the
 //! application. Whatever answers slowly is left behind, and only readiness waits for it.
 
+mod channel_probe;
 mod disk_probe;
 mod upkeep;
 
@@ -118,6 +119,7 @@ async fn recover(parts: &Parts, mut first: Option<(Link, Arc<Session>)>) {
             never = become_ready(parts, &session) => match never {},
             never = upkeep::keep_second(parts, &session, &link.connect) => match never {},
             never = upkeep::keep_spare(parts, &session, &link.connect) => match never {},
+            never = channel_probe::find_channels(connections, &link.connect) => match never {},
         }
         let closed = link.connection.closed().await;
         connections.note_end(&session.main, &closed);

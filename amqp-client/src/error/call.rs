@@ -31,7 +31,7 @@ pub enum UsageError {
     /// The connection already has the maximum number of open channels.
     #[error("all {max} channels of the connection are open")]
     TooManyChannels {
-        /// The negotiated `channel_max`.
+        /// The negotiated `channel_max`, or what a limit of the user or the node leaves to a `Client`.
         max: u16,
     },
     /// A property of the message was set to an invalid value.

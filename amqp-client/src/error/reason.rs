@@ -31,6 +31,8 @@ pub(crate) enum Reason {
     /// Another feature is deprecated or not enabled.
     FeatureDisabled,
     TooManyConnections,
+    /// The user or the node may have only so many channels, on all connections together.
+    ChannelLimit(usize),
     /// The refused virtual host has the empty name.
     EmptyVirtualHost,
     /// The name of the refused virtual host contains this invisible character.

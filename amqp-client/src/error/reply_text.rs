@@ -70,6 +70,13 @@ fn reason(code: ReplyCode, text: &str) -> Reason {
         ReplyCode::NOT_ALLOWED if starts("connection refused") || ends(") is reached") => {
             Reason::TooManyConnections
         }
+        ReplyCode::NOT_ALLOWED
+            if starts("number of channels opened for user '")
+                || starts("number of channels opened on node '") =>
+        {
+            // A long name pushes the number out of the text.
+            Reason::ChannelLimit(last_number(text).unwrap_or(usize::MAX))
+        }
         ReplyCode::NOT_ALLOWED => refused_virtual_host(text),
         _ => Reason::Other,
     }
@@ -108,6 +115,12 @@ fn denial_by_backend(after_user: &str) -> Denial {
 fn differing_argument(text: &str) -> Option<Reason> {
     let (argument, _) = text.strip_prefix("inequivalent arg '")?.split_once('\'')?;
     Some(Reason::ArgumentDiffers(argument.into()))
+}
+
+/// RabbitMQ 3.10 and 4.0 put the number in parentheses.
+fn last_number(text: &str) -> Option<usize> {
+    let (_, word) = text.rsplit_once(' ')?;
+    word.trim_matches(['(', ')']).parse().ok()
 }
 
 fn refused_virtual_host(text: &str) -> Reason {

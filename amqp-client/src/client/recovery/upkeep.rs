@@ -117,7 +117,9 @@ pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires:
         () = tidy => {}
     }
     note_blocked();
-    parts.connections.note_violation(&connection.closed().await);
+    let closed: Arc<Closed> = connection.closed().await;
+    parts.connections.note_violation(&closed);
+    parts.connections.channel_budget.learn(&closed);
 }
 
 /// Provokes an error that no name can falsify, and closes the connection if its secret has expired.

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::lazy::runtime_ended;
 use super::links::Session;
 use super::mistakes::{is_late_refusal, is_mistake};
-use super::pool::Pool;
+use super::pool::{ChannelBudget, Pool};
 use super::quarantine::{Quarantine, Reading, Suspect};
 use super::watched::Watched;
 use crate::api::Connection;
@@ -70,6 +70,7 @@ pub(in crate::client) struct Connections {
     /// [admitted](Self::admit_calls), and then the state becomes ready.
     pub(in crate::client) session: Watched<Option<Arc<Session>>>,
     pub(in crate::client) quarantine: Arc<Quarantine>,
+    pub(in crate::client) channel_budget: Arc<ChannelBudget>,
     /// Becomes `false` when the client begins to close. Publishes go on for a while, but no queue is read any more.
     pub(in crate::client) consuming: Watched<bool>,
     /// The connections that [`Client::close`](crate::client::Client::close) closes.
@@ -93,6 +94,7 @@ impl Connections {
             state: Watched::new(State::Connecting),
             session: Watched::new(None),
             quarantine: Arc::default(),
+            channel_budget: Arc::default(),
             consuming: Watched::new(true),
             closing: tokio::sync::Mutex::default(),
             last_failure: Mutex::new(None),
@@ -108,6 +110,7 @@ impl Connections {
             connection,
             self.runtime.clone(),
             self.options.call_deadline(),
+            self.channel_budget.clone(),
         )
     }
 

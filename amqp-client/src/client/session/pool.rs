@@ -2,6 +2,7 @@
 //!
 //! This file opens channels, and lets callers wait while the connection has no free one.
 
+mod budget;
 mod gets;
 mod lease;
 mod publishing;
@@ -16,8 +17,10 @@ use amqp_codec::ShortStr;
 use parking_lot::Mutex;
 use tokio::runtime;
 use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
 use tokio::time::{Instant, timeout};
 
+pub(in crate::client) use self::budget::{COUNT_LAG, ChannelBudget, Lack, Probing};
 use self::gets::GetChannels;
 pub(in crate::client) use self::gets::{GetCall, GetChannel};
 use self::lease::IdleChannels;
@@ -57,11 +60,23 @@ pub(in crate::client) struct Pool {
     shared: SharedChannels,
     idle: IdleChannels,
     gets: GetChannels,
-    /// Callers wait for a channel in the order of their arrival, separately for each [`Purpose`].
+    waiters: Waiters,
+    budget: Arc<ChannelBudget>,
+}
+
+/// Callers wait for a channel in the order of their arrival, separately for each [`Purpose`].
+#[derive(Default)]
+struct Waiters {
     publishing_turn: tokio::sync::Mutex<()>,
     other_turn: tokio::sync::Mutex<()>,
     /// A channel has closed, or has become idle.
     freed: Notify,
+}
+
+impl Waiters {
+    fn has_other(&self) -> bool {
+        self.other_turn.try_lock().is_err()
+    }
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -76,8 +91,9 @@ impl Pool {
         connection: Connection,
         runtime: runtime::Handle,
         max_wait: Duration,
+        budget: Arc<ChannelBudget>,
     ) -> Arc<Self> {
-        Arc::new(Pool {
+        let pool = Arc::new(Pool {
             channel_max: connection.negotiated().map_or(0, |tune| tune.channel_max),
             connection,
             runtime,
@@ -91,14 +107,17 @@ impl Pool {
             shared: SharedChannels::default(),
             idle: IdleChannels::default(),
             gets: GetChannels::default(),
-            publishing_turn: tokio::sync::Mutex::default(),
-            other_turn: tokio::sync::Mutex::default(),
-            freed: Notify::new(),
-        })
+            waiters: Waiters::default(),
+            budget,
+        });
+        pool.budget.add(&pool);
+        pool
     }
 
+    /// How many channels the connection may have at present.
     pub(in crate::client) fn channel_max(&self) -> usize {
-        self.channel_max.into()
+        let allowed: usize = self.budget.allowed().unwrap_or(usize::MAX);
+        allowed.min(self.channel_max.into())
     }
 
     /// How many more channels may be opened only to save time. Three quarters of the numbers stay
@@ -123,7 +142,7 @@ impl Pool {
 
     /// Opens a channel for a consumer or for the topology.
     pub(in crate::client) async fn channel(&self) -> Result<Channel, Error> {
-        let start = || self.connection.start_channel();
+        let start = || self.start_channel();
         self.in_turn(Purpose::Other, start).await?.await
     }
 
@@ -144,30 +163,93 @@ impl Pool {
     ) -> Result<T, Error> {
         let found = async {
             let _turn = match purpose {
-                Purpose::Publishing => self.publishing_turn.lock().await,
-                Purpose::Other => self.other_turn.lock().await,
+                Purpose::Publishing => self.waiters().publishing_turn.lock().await,
+                Purpose::Other => self.waiters().other_turn.lock().await,
             };
             loop {
-                let freed = self.freed.notified();
+                let freed: Notified<'_> = self.waiters().freed.notified();
                 match find() {
                     Err(UsageError::TooManyChannels { .. }) => {}
                     found => return found,
                 }
-                if !self.free_a_channel() && purpose == Purpose::Publishing {
-                    self.note_opening(Some(&self.too_many_channels().into()));
+                match self.budget.is_spent() {
+                    true => self.make_room_in_budget(purpose, freed).await,
+                    false => self.make_room(purpose, freed).await,
                 }
-                let _ = timeout(RETIRE_NEXT, freed).await;
             }
         };
         let found = timeout(self.max_wait, found).await;
-        Ok(found.unwrap_or_else(|_| Err(self.too_many_channels()))?)
+        Ok(found.map_err(|_| self.no_free_channel())??)
     }
 
-    /// Closes an idle channel, or retires a shared one. Returns `false` if there is neither.
-    fn free_a_channel(&self) -> bool {
-        self.idle.close_oldest(Duration::ZERO)
-            || self.shared.retire(Opening::is_unused).is_some()
-            || self.shared.retire(Opening::is_done).is_some()
+    /// Gives up a channel if it can, and waits until the caller should look again.
+    async fn make_room(&self, purpose: Purpose, freed: Notified<'_>) {
+        if !self.free_unused_channel() && !self.retire_busy_channel() {
+            self.note_lack(purpose);
+        }
+        let _ = timeout(RETIRE_NEXT, freed).await;
+    }
+
+    /// Like [`make_room`](Self::make_room), but a channel of any connection will do.
+    async fn make_room_in_budget(&self, purpose: Purpose, freed: Notified<'_>) {
+        if self.budget.release_closed().await {
+            return;
+        }
+        let all: Vec<Arc<Pool>> = self.budget.pools();
+        let pools = || std::iter::once(self).chain(all.iter().map(Arc::as_ref));
+        let is_freeing: bool =
+            pools().any(Pool::free_unused_channel) || pools().any(Pool::retire_busy_channel);
+        let has_changed: bool = tokio::select! {
+            biased;
+            () = self.budget.wait_for_close() => true,
+            freed = timeout(RETIRE_NEXT, freed) => freed.is_ok(),
+        };
+        if !has_changed && !is_freeing {
+            self.note_lack(purpose);
+            self.budget.report(Lack::Stuck);
+        }
+    }
+
+    fn note_lack(&self, purpose: Purpose) {
+        if purpose == Purpose::Publishing {
+            self.note_opening(Some(&self.no_free_channel()));
+        }
+    }
+
+    /// Closes an idle channel, or retires an unused shared one. Returns `false` if there is neither.
+    fn free_unused_channel(&self) -> bool {
+        self.idle.close_oldest(Duration::ZERO) || self.shared.retire(Opening::is_unused).is_some()
+    }
+
+    fn retire_busy_channel(&self) -> bool {
+        let has_retired: bool = self.shared.retire(Opening::is_done).is_some();
+        if has_retired {
+            self.budget.report(Lack::Slow);
+        }
+        has_retired
+    }
+
+    /// Sends channel.open if the budget allows it, and returns the future of the channel.
+    fn start_channel(
+        &self,
+    ) -> Result<impl Future<Output = Result<Channel, Error>> + use<>, UsageError> {
+        if self.connection.is_open() && !self.budget.take() {
+            return Err(self.too_many_channels());
+        }
+        self.connection.start_channel()
+    }
+
+    fn waiters(&self) -> &Waiters {
+        match self.budget.allowed() {
+            Some(_) => &self.budget.waiters,
+            None => &self.waiters,
+        }
+    }
+
+    fn no_free_channel(&self) -> Error {
+        self.budget
+            .error()
+            .unwrap_or_else(|| self.too_many_channels().into())
     }
 
     fn too_many_channels(&self) -> UsageError {

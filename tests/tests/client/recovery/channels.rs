@@ -15,7 +15,12 @@ use crate::scripted::{accept_requester, connected};
 on_each_version!(a_request_that_the_broker_refuses_fails_alone);
 
 /// Publishes to the exchanges in turn, so many at once.
-async fn publish_in_turn(client: &Client, exchanges: usize, messages: usize, at_once: usize) {
+pub(super) async fn publish_in_turn(
+    client: &Client,
+    exchanges: usize,
+    messages: usize,
+    at_once: usize,
+) {
     let publisher = &client.publisher();
     let publish = |number| async move {
         let exchange = format!("x{}", number % exchanges);

@@ -10,6 +10,7 @@ use amqp_tests::Proxy;
 use crate::support::*;
 
 mod bindings;
+mod channel_limit;
 mod channels;
 mod closed_at_once;
 mod connecting;

@@ -201,7 +201,7 @@ impl Drop for Lease {
         if let Some(pool) = self.pool()
             && self.is_usable()
             && self.channel.status().in_flight == 0
-            && pool.other_turn.try_lock().is_ok()
+            && !pool.waiters().has_other()
         {
             let idle = Idle {
                 channel: self.channel.clone(),
@@ -209,7 +209,7 @@ impl Drop for Lease {
                 since: Instant::now(),
             };
             pool.idle.0.lock().push_back(idle);
-            pool.freed.notify_waiters();
+            pool.waiters().freed.notify_waiters();
         }
     }
 }

@@ -163,7 +163,7 @@ impl Pool {
             }
             Some(_) | None => {}
         }
-        self.freed.notify_waiters();
+        self.waiters().freed.notify_waiters();
     }
 
     /// Returns why a publisher got no channel or lost it, if that was recent and no other one has
@@ -189,12 +189,14 @@ impl Pool {
         &self,
     ) -> Result<impl Future<Output = Result<PublishChannel<Channel>, Error>> + use<>, UsageError>
     {
-        let reserve: usize = (self.channel_max() / 8).min(32);
-        let is_full: bool = self.connection.open_channels() + reserve >= self.channel_max();
+        let numbers: usize = self.channel_max.into();
+        let reserve: usize = (numbers / 8).min(32);
+        let is_full: bool =
+            self.connection.open_channels() + reserve >= numbers || self.budget.waiters.has_other();
         if is_full && self.publishing_channels() > 0 && self.connection.is_open() {
             return Err(self.too_many_channels());
         }
-        let opening = self.connection.start_channel()?;
+        let opening = self.start_channel()?;
         let (registry, low_disk) = (self.publishing.clone(), self.low_disk.clone());
         Ok(async move {
             let channel: Channel = opening.await?.without_returns();

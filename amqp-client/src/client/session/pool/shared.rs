@@ -66,7 +66,12 @@ impl Pool {
                 leased
             });
         }
-        channel.wait().await
+        let opened: Result<Opened<Lease>, Error> = channel.wait().await;
+        if is_new {
+            // The next caller can retire this channel now, and must not count as stuck.
+            self.budget.waiters.freed.notify_waiters();
+        }
+        opened
     }
 
     /// Closes the shared channels, so that the publishes whose confirms wait behind a stall are
