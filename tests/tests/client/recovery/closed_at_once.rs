@@ -25,6 +25,7 @@ fn client_closed_with(code: u16, is_separate: bool) -> Client {
             });
         }
     });
+    let options = options.backoff(Duration::from_secs(4), Duration::from_secs(4));
     match is_separate {
         true => Client::start(options.separate_connections()).unwrap(),
         false => Client::start(options).unwrap(),
