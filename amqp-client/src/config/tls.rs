@@ -239,6 +239,7 @@ impl Tls {
     ///
     /// The file may also have the server's own certificate, such as a self-signed one. Its dates
     /// and its name are still checked. If it has no subjectAltName, its common name counts.
+    /// Unless it is marked as an authority, it vouches only for itself.
     pub fn ca_file(mut self, path: impl AsRef<Path>) -> Self {
         self.roots.push(Pem::file(path));
         self

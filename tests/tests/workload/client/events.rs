@@ -1,10 +1,13 @@
 //! Checks that each trouble that the client reports has a cause.
 
 use amqp_client::prelude::*;
+use amqp_tests::Version;
 use tokio::sync::broadcast::Receiver;
 
 use super::program::Program;
+use crate::outage::Trouble;
 use crate::queues::Kind;
+use crate::seed::Seed;
 use crate::verdict::ensure;
 
 /// Runs until an event has no cause.
@@ -25,12 +28,23 @@ pub(super) async fn judge(
             ClientEvent::StreamReplaced { queue, .. } => history.was_deleted(&queue.to_string()),
             ClientEvent::MessagesLost { queue: name, .. } => {
                 let mut queues = program.queues.iter();
-                let queue = queues.find(|queue| queue.name == name.to_string()).unwrap();
-                // The dead letters show whether a quorum queue had a cause.
-                queue.kind == Kind::Quorum || history.readers_without_acks(queue).count() > 0
+                match queues.find(|queue| queue.name == name.to_string()) {
+                    // The dead letters show whether a quorum queue had a cause.
+                    Some(queue) => {
+                        queue.kind == Kind::Quorum
+                            || history.readers_without_acks(queue).count() > 0
+                    }
+                    None => may_lose_new_queues(&program.seed),
+                }
             }
             _ => true,
         };
         ensure(has_cause, || format!("nothing explains {event:?}"))?;
     }
+}
+
+/// A split Mnesia forgets what a worker has declared in the minority.
+fn may_lose_new_queues(seed: &Seed) -> bool {
+    seed.verdict.outage_has_begun()
+        && (seed.version, seed.outage().trouble) == (Version::V4_0, Trouble::CutOff)
 }
