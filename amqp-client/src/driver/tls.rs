@@ -172,8 +172,9 @@ fn advice_for(error: &CertificateError) -> Option<&'static str> {
         }
         _ if is("CaUsedAsEndEntity") => {
             "it is marked as a certificate authority, and is not itself trusted for this name: get \
-             it from the server's operator, and give it to `Tls::ca_file` or `cacertfile`, and its \
-             name to `Tls::server_name` or `server_name_indication`"
+             it from the server's operator, and give it to `Tls::pin_file`; or give it to \
+             `Tls::ca_file` or `cacertfile`, and its name to \
+             `Tls::server_name` or `server_name_indication`"
         }
         _ if is("UnsupportedCertVersion") => {
             "it or an intermediate certificate is of X.509 version 1: get the server's own \

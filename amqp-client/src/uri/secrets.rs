@@ -8,22 +8,28 @@ use super::spelling::{letters, resembles};
 /// The name of a secret ends with one of these, or is one with a typing error.
 const LONG_NAMES: &[&str] = &["password", "passphrase"];
 /// These count only as whole names.
-const SHORT_NAMES: &[&str] = &["pass", "pw", "pwd", "secret", "token", "pinvalue"];
+const SHORT_NAMES: &[&str] = &["pw", "pwd", "pinvalue"];
+/// These words also occur in lawful names, so they count only in the syntax of a query.
+const WORDS: &[&str] = &["pass=", "secret=", "token="];
 /// These need no separator. curl takes the passphrase after the file's name and a colon.
 const MARKERS: &[&str] = &["password=", ".p12:", ".pfx:"];
 
 /// Whether `text` has swallowed a parameter with a secret, or a URI with a login.
 pub(super) fn is_in(text: &str) -> bool {
-    let text: String = text.to_ascii_lowercase();
+    let text: String = text.to_ascii_lowercase().replace(" =", "=");
     let has_parameter: bool = text
         .split(['?', '&', ';', ',', '|', ' '])
         .skip(1)
         .filter_map(|pair| pair.split_once(['=', ':']))
         .any(|(name, _)| names_secret(&letters(name)));
+    let has_word: bool = text
+        .split(['?', '&'])
+        .skip(1)
+        .any(|pair| WORDS.iter().any(|word| pair.starts_with(word)));
     let has_login: bool = text
         .split_once("://")
         .is_some_and(|(_, rest)| rest.contains('@'));
-    has_parameter || has_login || MARKERS.iter().any(|marker| text.contains(marker))
+    has_parameter || has_word || has_login || MARKERS.iter().any(|marker| text.contains(marker))
 }
 
 fn names_secret(name: &str) -> bool {

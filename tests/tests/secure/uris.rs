@@ -96,6 +96,8 @@ fn a_secret_after_a_wrong_separator_is_not_shown() {
         [
             "certfile=c.p12password=xyzzy",
             "certfile=c.p12:xyzzy",
+            "certfile=c.p12?password%20=xyzzy",
+            "certfile=c.p12?pass=xyzzy",
             "certfile=c.p12%26password%3Dxyzzy",
             "certfile=c.p12&password%3Dxyzzy",
             "certfile=c.p12&passwordxyzzy",
@@ -136,7 +138,14 @@ fn a_secret_after_a_wrong_separator_is_not_shown() {
 
 #[test]
 fn names_that_only_resemble_a_secret_are_kept() {
-    for vhost in ["secret:prod", "reset-password:prod", "r&d=1", "a,compass=1"] {
+    for vhost in [
+        "secret:prod",
+        "reset-password:prod",
+        "r&d=1",
+        "a,compass=1",
+        "team,pass=2",
+        "a;token:1",
+    ] {
         let uri: Uri = format!("amqp://mq/{vhost}").parse().unwrap();
         assert_eq!(uri.vhost(), Some(vhost));
     }
