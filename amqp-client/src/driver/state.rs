@@ -567,6 +567,8 @@ fn level_of(closed: &Closed) -> Level {
         // The channel ended with its connection, and the end of the connection is logged separately.
         (_, Some(CloseCause::Connection(_))) => Level::DEBUG,
         (Initiator::Library, _) => Level::WARN,
+        // Without confirms, no call reports the lost message.
+        _ if closed.is_about_a_publish() => Level::WARN,
         (Initiator::Client | Initiator::Server | Initiator::Transport, _) => Level::INFO,
     }
 }

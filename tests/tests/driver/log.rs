@@ -1,7 +1,7 @@
 //! The log of the client.
 
 use amqp_client::Message;
-use amqp_client::codec::{ReplyCode, channel};
+use amqp_client::codec::{MethodId, ReplyCode, channel};
 use amqp_tests::Log;
 use tracing::Level;
 
@@ -64,5 +64,23 @@ async fn operators_see_connections_and_what_the_broker_closes() {
         );
         let expected = ["connection open", &channel, end];
         assert_eq!(shown_to_operators(&log.text()), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_publish_is_a_warning() {
+    for (method, warnings) in [(MethodId::QUEUE_DECLARE, 0), (MethodId::BASIC_PUBLISH, 1)] {
+        let log = Log::of_this_thread(Level::WARN);
+        let (mut peer, connection) = connected().await;
+        let (_channel, on) = plain_channel(&mut peer, &connection).await;
+        let close = channel::Close {
+            reply_code: ReplyCode::NOT_FOUND,
+            class_id: method.class,
+            method_id: method.method,
+            ..Default::default()
+        };
+        peer.send(on, close).await;
+        peer.expect::<channel::CloseOk>(on).await;
+        assert_eq!(log.count("channel closed"), warnings);
     }
 }
