@@ -53,7 +53,7 @@ impl<'a> Named<'a> {
         } = self;
         let path = match *suite {
             "misuse" => format!("tests/misuse/cases/{function}.rs"),
-            "connection" | "faults" | "secure" | "driver" => {
+            "connection" | "faults" | "secure" | "driver" | "client" => {
                 format!("tests/tests/{suite}/{module}.rs")
             }
             "workload" => "tests/tests/workload/main.rs".to_owned(),
@@ -158,7 +158,7 @@ fn every_fact_has_a_test() {
         }
     }
     check(current);
-    let expected: BTreeSet<u32> = (1..=64).collect();
+    let expected: BTreeSet<u32> = (1..=66).collect();
     assert_eq!(numbers, expected);
 }
 
