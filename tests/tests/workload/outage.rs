@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use amqp_client::{ConnectOptions, Connection, Error, QueueDeclare};
+use amqp_test_support::wait;
 use amqp_tests::Proxy;
 use tokio::sync::watch;
 
@@ -107,6 +108,14 @@ impl Outage {
         let address = self.address(node);
         let options = ConnectOptions::new().address(address.ip().to_string(), address.port());
         Connection::open(options.virtual_host(vhost)).await
+    }
+
+    /// With Khepri, the other nodes learn of a new permission a moment after it is set.
+    pub(crate) async fn until_accessible(&self, vhost: &str) {
+        for node in [Node::Victim, Node::Third] {
+            let is_accessible = async || self.connect(node, vhost).await.is_ok();
+            wait::until("the virtual host", is_accessible).await;
+        }
     }
 
     /// Declares a queue through the node that is to be its home, or its first leader.

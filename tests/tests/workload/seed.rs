@@ -75,6 +75,9 @@ pub(crate) async fn play(
 ) -> Arc<Seed> {
     let mut rng = Rng::with_seed(number);
     let vhost = broker.vhost("workload").await;
+    if let Some(outage) = &outage {
+        outage.until_accessible(&vhost.name).await;
+    }
     let (frames, verdict) = (Frames::new(broker.version()), Verdict::new(outage));
     let proxy = proxy(broker, &mut rng, frames.clone(), verdict.clone()).await;
     let operator = Operator {
