@@ -92,7 +92,9 @@ impl<'a> Named<'a> {
 
 /// Whether the function is a test, or is in a list that makes tests of functions.
 fn is_test(source: &str, function: &str) -> bool {
-    let in_list = source.split("on_each_broker!(").skip(1).any(|list| {
+    let macros = ["on_each_broker!(", "on_each_version!("];
+    let mut lists = macros.iter().flat_map(|call| source.split(call).skip(1));
+    let in_list = lists.any(|list| {
         let list = list.split(");").next().unwrap_or_default();
         list.split(|c: char| !c.is_alphanumeric() && c != '_')
             .any(|word| word == function)
