@@ -20,8 +20,6 @@ const CLIENTS: &[&str] = &[
     #[cfg(feature = "peers")]
     env!("CARGO_BIN_EXE_load-client"),
     #[cfg(feature = "peers")]
-    env!("CARGO_BIN_EXE_load-lapin"),
-    #[cfg(feature = "peers")]
     env!("CARGO_BIN_EXE_load-amqprs"),
 ];
 

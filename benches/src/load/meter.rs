@@ -52,7 +52,7 @@ impl Meter {
     }
 
     /// The numbers of the warm-up, then those that are measured. A load finishes the first before it asks for more.
-    pub(super) fn phases(&self) -> impl Iterator<Item = Range<u64>> {
+    pub fn phases(&self) -> impl Iterator<Item = Range<u64>> {
         let (warm_up, total) = (self.options.warm_up, self.options.total());
         let measured = iter::once_with(move || {
             self.start();

@@ -6,8 +6,6 @@ pub mod amqprs;
 #[cfg(feature = "service")]
 pub mod client;
 mod failure;
-#[cfg(feature = "peers")]
-pub mod lapin;
 mod messages;
 mod meter;
 mod options;
@@ -26,6 +24,8 @@ use tokio::time::timeout;
 pub use failure::Failure;
 pub use meter::{Meter, Snapshot};
 pub use options::{Options, Work};
+
+use crate::workload::Report;
 
 /// A load that takes longer has hung.
 const TIME_LIMIT: Duration = Duration::from_secs(600);
@@ -46,6 +46,7 @@ where
     let options = &*options;
     let meter = &*Box::leak(Box::new(Meter::new(options)));
     let load = load(options, meter);
+    let birth: Snapshot = Snapshot::take();
     let (runtime, in_main) = runtime(options)?;
     let load = async {
         match in_main {
@@ -60,7 +61,10 @@ where
             failure = meter.stalled() => Err(failure),
         }
     })?;
-    println!("{}", meter.report()?.to_line());
+    let life: Report = birth.report(options.count);
+    let messages: Report = meter.report()?;
+    let report: Report = if options.whole_life { life } else { messages };
+    println!("{}", report.to_line());
     Ok(())
 }
 

@@ -61,6 +61,9 @@ pub struct Options {
     #[cfg(feature = "service")]
     #[arg(long)]
     pub service: bool,
+    /// Measure from the start of the runtime until the connection is closed.
+    #[arg(long)]
+    pub whole_life: bool,
     /// For a consumer: fail if no delivery comes for so long.
     #[arg(long)]
     pub stall_seconds: Option<u64>,

@@ -7,13 +7,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::load::Failure;
 
-const COMPARED: [&str; 6] = [
-    "amqp-client",
-    "amqprs",
-    "bunny-rs",
-    "lapin",
-    "amq-protocol",
-    "tokio",
+/// Each lock file, and the packages that are measured in its versions.
+const COMPARED: [(&str, &[&str]); 2] = [
+    (
+        include_str!("../../../Cargo.lock"),
+        &["amqp-client", "amqprs", "amq-protocol", "tokio"],
+    ),
+    (
+        include_str!("../../peers/Cargo.lock"),
+        &["amqp-client", "bunny-rs", "lapin", "tokio"],
+    ),
 ];
 
 /// A machine, as far as it matters.
@@ -87,10 +90,15 @@ pub(super) fn versions(rabbitmq_c: bool) -> Result<Vec<(String, String)>, Failur
         version: String,
         source: Option<String>,
     }
-    let lock: Lock = toml::from_str(include_str!("../../../Cargo.lock"))?;
-    let of_peers: Lock = toml::from_str(include_str!("../../peers/Cargo.lock"))?;
-    let mut versions: Vec<_> = (lock.package.into_iter().chain(of_peers.package))
-        .filter(|package| COMPARED.contains(&&*package.name))
+    let mut packages: Vec<Package> = Vec::new();
+    for (text, names) in COMPARED {
+        let mut lock: Lock = toml::from_str(text)?;
+        lock.package
+            .retain(|package| names.contains(&&*package.name));
+        packages.append(&mut lock.package);
+    }
+    let mut versions: Vec<(String, String)> = packages
+        .into_iter()
         .map(|package| match (&*package.name, package.source) {
             ("amqp-client", Some(_)) => ("CloudAMQP's amqp-client".into(), package.version),
             _ => (package.name, package.version),

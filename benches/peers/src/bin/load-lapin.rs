@@ -9,15 +9,19 @@ use lapin::tcp::OwnedTLSConfig;
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{BasicProperties, Channel, Confirmation, Connection, ConnectionProperties};
 
-use super::publishing::{self, Publish};
-use super::{Failure, Meter, Options, Work};
-use crate::workload::{ATTEMPT_HEADER, CONTENT_TYPE, Contents, Ids, Kind};
+use amqp_benches::load::publishing::{self, Publish};
+use amqp_benches::load::{self, Failure, Meter, Options, Work};
+use amqp_benches::workload::{ATTEMPT_HEADER, CONTENT_TYPE, Contents, Ids, Kind};
 
-/// Does the work of the options.
-///
-/// # Errors
-/// When anything fails.
-pub async fn run(options: &'static Options, meter: &'static Meter) -> Result<(), Failure> {
+fn main() -> Result<(), Failure> {
+    // CloudAMQP's client adds a second provider to this build.
+    rustls::crypto::ring::default_provider()
+        .install_default()
+        .map_err(|_| "another crypto provider is installed")?;
+    load::program(run)
+}
+
+async fn run(options: &'static Options, meter: &'static Meter) -> Result<(), Failure> {
     if options.message != Kind::Standard {
         return options.not_done();
     }
