@@ -46,6 +46,10 @@ where
     let options = &*options;
     let meter = &*Box::leak(Box::new(Meter::new(options)));
     let load = load(options, meter);
+    if options.whole_life {
+        // Generating the bodies is not the client's work.
+        options.messages();
+    }
     let birth: Snapshot = Snapshot::take();
     let (runtime, in_main) = runtime(options)?;
     let load = async {

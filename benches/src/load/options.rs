@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::OnceLock;
 
 use bytes::Bytes;
 use clap::{Parser, ValueEnum};
@@ -70,6 +71,8 @@ pub struct Options {
     /// Report the processor time of this process too.
     #[arg(long)]
     pub broker_pid: Option<u32>,
+    #[arg(skip)]
+    messages: OnceLock<Vec<(String, Bytes)>>,
 }
 
 /// A kind of work. All of it is done on one channel.
@@ -108,9 +111,10 @@ impl Options {
         }
     }
 
-    /// What is published in turn.
+    /// What is published in turn. The first call generates the bodies, which takes a while.
     pub fn messages(&self) -> Vec<(String, Bytes)> {
-        let mut messages = workload::messages(self.size);
+        let generate = || workload::messages(self.size);
+        let mut messages: Vec<(String, Bytes)> = self.messages.get_or_init(generate).clone();
         if let Some(queue) = &self.queue {
             for (key, _) in &mut messages {
                 key.clone_from(queue);

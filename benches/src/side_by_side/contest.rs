@@ -13,8 +13,10 @@ use crate::load::Failure;
 use crate::measure::{self, BrokerProcess, Load};
 use crate::workload::Report;
 
-/// The most trial runs that find the number of messages for one program.
-const TRIALS: usize = 4;
+/// A run that was too short is repeated with enough messages for this many times the least time.
+const HEADROOM: f64 = 1.15;
+/// A very short run says little, so one step multiplies the messages by at most this.
+const MAX_GROWTH: f64 = 50.0;
 
 /// Where the load programs are.
 #[derive(Debug)]
@@ -64,8 +66,18 @@ impl Programs {
 pub(super) struct Contest {
     pub(super) work: String,
     pub(super) entries: Vec<Entry>,
-    /// How long a timed run should last. Each entry then gets a multiple of its count that fits.
-    pub(super) run_time: Option<Duration>,
+    /// A shorter run does not count, and is repeated with more messages.
+    pub(super) least_time: Duration,
+    pub(super) counts: Counts,
+}
+
+/// Who gets more messages after a run that was too short.
+#[derive(Clone, Copy)]
+pub(super) enum Counts {
+    /// The program that made it.
+    Separate,
+    /// All programs.
+    Shared,
 }
 
 /// One of those who do it.
@@ -73,7 +85,7 @@ pub(super) struct Contest {
 pub(super) struct Entry {
     pub(super) name: String,
     pub(super) load: Load,
-    /// Messages in each timed run.
+    /// Messages in the first run. Longer runs have a multiple of it.
     pub(super) count: u64,
 }
 
@@ -94,12 +106,7 @@ impl Contest {
     ) -> Result<Vec<Row>, Failure> {
         eprintln!("  {}", self.work);
         let mut entries: Vec<Entry> = self.entries.clone();
-        if let Some(usual) = self.run_time {
-            let seconds: f64 = usual.as_secs_f64() * context.percent as f64 / 100.0;
-            for entry in &mut entries {
-                entry.lengthen(seconds, &run)?;
-            }
-        }
+        let seconds: f64 = self.least_time.as_secs_f64() * context.percent as f64 / 100.0;
         let ours = entries.iter().position(|entry| is_ours(&entry.name));
         let mut reports: Vec<Vec<Round>> = Vec::new();
         reports.resize_with(entries.len(), Vec::new);
@@ -107,13 +114,13 @@ impl Contest {
             for number in 0..entries.len() {
                 // Who comes first has a different cache and clock; it is another one each time.
                 let number = (number + round) % entries.len();
-                reports[number].push(run(&entries[number])?);
+                reports[number].push(self.run_for(seconds, &mut entries, number, &run)?);
             }
         }
         let mut rows = Vec::new();
         for (number, entry) in entries.iter().enumerate() {
             let rounds: &[Round] = &reports[number];
-            let times = Times::new(rounds, rounds, entry.count);
+            let times = Times::new(rounds, rounds);
             let failures = rounds.iter().filter_map(|it| it.as_ref().err());
             let unfinished: Vec<String> = failures.map(last_line).collect();
             if let Some(first) = unfinished.first() {
@@ -123,6 +130,7 @@ impl Contest {
             let mut row = Row {
                 work: self.work.clone(),
                 client: entry.name.clone(),
+                seconds: Spread::of(times.seconds.iter().copied()),
                 rate: Spread::of(times.rate.iter().copied()),
                 cpu_ns: Spread::of(times.cpu.iter().copied()),
                 broker_cpu_ns: Spread::of(times.broker_cpu.iter().copied()),
@@ -135,7 +143,7 @@ impl Contest {
                 ..Row::default()
             };
             if let Some(ours) = ours.filter(|ours| *ours != number) {
-                let ours = Times::new(&reports[ours], rounds, entries[ours].count);
+                let ours = Times::new(&reports[ours], rounds);
                 row.cpu_ratio = Spread::of_pairs(&times.cpu, &ours.cpu);
                 row.broker_cpu_ratio = Spread::of_pairs(&times.broker_cpu, &ours.broker_cpu);
                 row.rate_ratio = Spread::of_pairs(&ours.rate, &times.rate);
@@ -146,6 +154,32 @@ impl Contest {
             rows.push(row);
         }
         Ok(rows)
+    }
+
+    /// Runs the entry of this number with more and more messages, until a run lasts `seconds`.
+    fn run_for(
+        &self,
+        seconds: f64,
+        entries: &mut [Entry],
+        number: usize,
+        run: impl Fn(&Entry) -> Result<Round, Failure>,
+    ) -> Result<Round, Failure> {
+        loop {
+            let taken: f64 = match run(&entries[number])? {
+                Ok(report) if report.wall.as_secs_f64() < seconds => report.wall.as_secs_f64(),
+                round => return Ok(round),
+            };
+            let growth: f64 = (HEADROOM * seconds / taken).min(MAX_GROWTH);
+            let needed: u64 = (entries[number].count as f64 * growth).ceil() as u64;
+            let count: u64 = needed
+                .checked_next_multiple_of(self.entries[number].count)
+                .filter(|count| *count > entries[number].count)
+                .ok_or("no number of messages makes the run long enough")?;
+            match self.counts {
+                Counts::Separate => entries[number].count = count,
+                Counts::Shared => entries.iter_mut().for_each(|entry| entry.count = count),
+            }
+        }
     }
 }
 
@@ -158,28 +192,6 @@ fn last_line(failure: &Failure) -> String {
 }
 
 impl Entry {
-    /// Multiplies the count so that a run takes about `seconds`, as trial runs show.
-    fn lengthen(
-        &mut self,
-        seconds: f64,
-        run: impl Fn(&Entry) -> Result<Round, Failure>,
-    ) -> Result<(), Failure> {
-        let least: u64 = self.count;
-        for trial in 0..TRIALS {
-            let Ok(report) = run(self)? else {
-                continue;
-            };
-            let factor: f64 = (seconds / report.wall.as_secs_f64()).min(1_000.0);
-            let multiple: f64 = (self.count / least) as f64 * factor;
-            self.count = self.count.max(least * multiple.round() as u64);
-            // A single run may have been disturbed, and a very short one says little.
-            if trial > 0 && factor < 4.0 {
-                break;
-            }
-        }
-        Ok(())
-    }
-
     /// Instructions for each message, from runs with `count` messages and twice as many.
     pub(super) fn instructions(&self, count: u64) -> Result<f64, Failure> {
         measure::per_message(count, |count| self.load.instructions(count))
@@ -193,6 +205,7 @@ impl Entry {
 
 /// What each round says of a message.
 struct Times {
+    seconds: Vec<f64>,
     rate: Vec<f64>,
     cpu: Vec<f64>,
     broker_cpu: Vec<f64>,
@@ -203,17 +216,18 @@ struct Times {
 
 impl Times {
     /// Of the rounds that are finished in both `rounds` and `paired`.
-    fn new(rounds: &[Round], paired: &[Round], count: u64) -> Times {
+    fn new(rounds: &[Round], paired: &[Round]) -> Times {
         let finished = rounds.iter().zip(paired).filter(|(_, it)| it.is_ok());
         let reports: Vec<Report> = finished.flat_map(|(it, _)| it).copied().collect();
-        let count = count as f64;
         let each = |value: &dyn Fn(&Report) -> f64| reports.iter().map(value).collect();
         let latencies = || reports.iter().filter_map(|report| report.latency);
         Times {
-            rate: each(&|report| count / report.wall.as_secs_f64()),
-            cpu: each(&|report| report.cpu.as_nanos() as f64 / count),
-            broker_cpu: (reports.iter().filter_map(|report| report.broker_cpu_ns))
-                .map(|cpu| cpu as f64 / count)
+            seconds: each(&|report| report.wall.as_secs_f64()),
+            rate: each(&|report| report.acked as f64 / report.wall.as_secs_f64()),
+            cpu: each(&|report| report.cpu.as_nanos() as f64 / report.acked as f64),
+            broker_cpu: reports
+                .iter()
+                .filter_map(|report| Some(report.broker_cpu_ns? as f64 / report.acked as f64))
                 .collect(),
             peak_memory: each(&|report| report.peak_memory as f64),
             p50: latencies().map(|latency| latency.p50_ns as f64).collect(),
@@ -240,30 +254,12 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_count_grows_to_the_multiple_that_fills_the_time_and_never_shrinks() {
-        for (nanoseconds, count) in [(1, 150_000_000), (7_000, 21_000), (1_000_000, 3_000)] {
-            let mut entry = Entry {
-                count: 3_000,
-                ..entry(OURS)
-            };
-            let run = |entry: &Entry| {
-                Ok(Ok(Report {
-                    wall: Duration::from_nanos(nanoseconds * entry.count),
-                    ..Report::default()
-                }))
-            };
-            entry.lengthen(0.15, run).unwrap();
-            assert_eq!(entry.count, count);
-        }
-    }
-
-    #[test]
-    fn a_round_that_a_peer_does_not_finish_is_reported_and_left_out() {
+    fn contest(least_time: Duration, counts: Counts) -> (Contest, Context) {
         let contest = Contest {
             work: String::new(),
             entries: vec![entry(OURS), entry("peer")],
-            run_time: None,
+            least_time,
+            counts,
         };
         let programs = Programs {
             directory: PathBuf::new(),
@@ -276,6 +272,41 @@ mod tests {
             only: String::new(),
             commit: None,
         };
+        (contest, context)
+    }
+
+    #[test]
+    fn no_short_run_counts_even_if_the_machine_gets_faster() {
+        // In the end, 2.3 s are 767 of our messages, or 256 of the peer's.
+        for (counts, expected) in [(Counts::Separate, [767, 256]), (Counts::Shared, [767, 767])] {
+            let (contest, context) = contest(Duration::from_secs(2), counts);
+            let runs = Cell::new(0);
+            let rows = contest.hold_with(&context, |entry| {
+                let slowness = if runs.replace(runs.get() + 1) < 8 {
+                    2
+                } else {
+                    1
+                };
+                let each = if entry.name == OURS { 3 } else { 9 };
+                let wall = Duration::from_millis(slowness * each * entry.count);
+                Ok(Ok(Report {
+                    acked: entry.count,
+                    cpu: wall,
+                    wall,
+                    ..Report::default()
+                }))
+            });
+            let rows = rows.unwrap();
+            assert_eq!([rows[0].count, rows[1].count], expected);
+            assert!(rows.iter().all(|row| row.seconds.unwrap().min >= 2.0));
+            let cpu = rows[0].cpu_ns.unwrap();
+            assert_eq!((cpu.min, cpu.max), (3e6, 6e6));
+        }
+    }
+
+    #[test]
+    fn a_round_that_a_peer_does_not_finish_is_reported_and_left_out() {
+        let (contest, context) = contest(Duration::ZERO, Counts::Separate);
         let hold = |is_fatal: bool| {
             let runs = Cell::new(0);
             contest.hold_with(&context, |entry| {
@@ -291,6 +322,7 @@ mod tests {
                 let times = if entry.name == OURS { 1 } else { 3 };
                 let cpu = Duration::from_nanos(times * (round + 1));
                 Ok(Ok(Report {
+                    acked: 1,
                     cpu,
                     wall: cpu,
                     ..Report::default()

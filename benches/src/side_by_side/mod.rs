@@ -48,7 +48,7 @@ pub struct Options {
     /// Rounds in which every program runs once.
     #[arg(long, default_value_t = ROUNDS)]
     pub rounds: usize,
-    /// How many messages, in hundredths of what is usual; for a quick look, or where the clock is coarse.
+    /// How long a run lasts, in hundredths of what is usual; for a quick look, or where the clock is coarse.
     #[arg(long, default_value_t = 100)]
     pub percent: u64,
     /// Where tables, plots and raw data are written. By default the raw data goes to `target/bench`, and the rest to

@@ -59,8 +59,10 @@ pub struct Row {
     pub work: String,
     /// Who did it.
     pub client: String,
-    /// Messages in each timed run.
+    /// The most messages in a timed run.
     pub count: u64,
+    /// How long the timed runs took.
+    pub seconds: Option<Spread>,
     /// Messages a second.
     pub rate: Option<Spread>,
     /// Nanoseconds of processor time for each.

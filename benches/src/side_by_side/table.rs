@@ -2,7 +2,7 @@
 
 use super::floors::Target;
 use super::lead::{Lead, Standing, Time};
-use super::results::Row;
+use super::results::{Row, SOCKET};
 use super::spread::{Spread, grouped, short};
 
 /// A column: its title, and what stands in it.
@@ -48,7 +48,7 @@ pub(super) fn floors(targets: &[Target]) -> String {
 
 /// A line for each work, which compares us with the best peer.
 pub(super) fn summary(rows: &[Row]) -> String {
-    let columns: [Column<'_, &[Row]>; 8] = [
+    let columns: [Column<'_, &[Row]>; 9] = [
         ("work", |rows| Some(rows[0].work.clone())),
         ("in CPU time we are", |rows| {
             let word: &str = match Time::Cpu.lead(rows) {
@@ -67,6 +67,9 @@ pub(super) fn summary(rows: &[Row]) -> String {
             let lead: Lead<'_> = Time::Cpu.lead(rows)?;
             let time: String = short(lead.peer_time.median);
             Some(format!("{} {time}", lead.peer.client))
+        }),
+        ("blocking socket, CPU µs", |rows| {
+            median(rows.iter().find(|row| row.client == SOCKET)?.cpu_ns, 1e-3)
         }),
         ("lead in CPU time", |rows| {
             Some(Time::Cpu.lead(rows)?.ratio.to_string())
@@ -95,11 +98,15 @@ pub(super) fn summary(rows: &[Row]) -> String {
 }
 
 /// The columns of [`details`], each with its meaning.
-const DETAILS: [(Column<'static, Row>, &str); 13] = [
+const DETAILS: [(Column<'static, Row>, &str); 14] = [
     (("by", |row| Some(row.client.clone())), "who does the work"),
     (
         ("count", |row| Some(grouped(row.count))),
-        "the ITEMs in each timed run",
+        "the most ITEMs in a timed run",
+    ),
+    (
+        ("seconds", |row| spread(row.seconds, 1.0)),
+        "how long a timed run took",
     ),
     (
         ("1,000/s", |row| spread(row.rate, 1e-3)),

@@ -7,7 +7,7 @@ use crate::codec::{Coder, Work};
 use crate::load::Failure;
 use crate::measure::Load;
 use crate::side_by_side::Context;
-use crate::side_by_side::contest::{Contest, Entry};
+use crate::side_by_side::contest::{Contest, Counts, Entry};
 use crate::side_by_side::lead::Time;
 use crate::side_by_side::results::{Measured, Row};
 use crate::side_by_side::table::{self, Column, median};
@@ -39,7 +39,8 @@ pub(super) fn run(context: &Context) -> Result<Measured, Failure> {
                 .iter()
                 .map(|coder| entry(context, *coder, *work))
                 .collect(),
-            run_time: Some(SHORT_RUN),
+            least_time: SHORT_RUN,
+            counts: Counts::Separate,
         };
         for (row, entry) in contest.hold(context)?.into_iter().zip(&contest.entries) {
             rows.push(Row {

@@ -3,7 +3,7 @@
 use super::{AMQP_CLIENT, AMQPRS, Job, LAPIN, NULL_BROKER, RABBITMQ_C, RUN, SOCKET};
 use crate::load::{Failure, Work};
 use crate::measure::{self, CallCounter};
-use crate::side_by_side::contest::Contest;
+use crate::side_by_side::contest::{Contest, Counts};
 use crate::side_by_side::results::{Measured, Row};
 use crate::side_by_side::{Context, table};
 
@@ -26,7 +26,8 @@ pub(super) fn run(context: &Context) -> Result<Measured, Failure> {
     let contest = Contest {
         work: "one publish, one confirm, in turn, 16 B".into(),
         entries: job.entries(context, &[AMQP_CLIENT, SOCKET, RABBITMQ_C, AMQPRS, LAPIN]),
-        run_time: Some(RUN),
+        least_time: RUN,
+        counts: Counts::Separate,
     };
     let mut rows: Vec<Row> = contest.hold(context)?;
     for (row, entry) in rows.iter_mut().zip(&contest.entries) {

@@ -4,27 +4,24 @@ use amqp_client::QueueType;
 
 use super::{AMQPRS, CLIENT, CLOUDAMQP, Client, Job, LAPIN, NULL_BROKER, PEERS, RUN, SOCKET};
 use crate::load::{Failure, Work};
+use crate::measure::Load;
 use crate::side_by_side::brokers::Brokers;
-use crate::side_by_side::contest::{Contest, Entry, Round};
+use crate::side_by_side::contest::{Contest, Counts, Entry, Round};
 use crate::side_by_side::results::{Measured, Row};
 use crate::side_by_side::{Context, Part, lead, plot, table};
+use crate::workload::Report;
 
 const SMALL: usize = 256;
 const LARGE: usize = 64 << 10;
-const HUGE: usize = 1 << 20;
+/// The messages that a short-lived process publishes.
+const MESSAGES_IN_LIFE: u64 = 100;
 
 /// A program: its work, its window or prefetch count, and its name.
 type Program = (Work, usize, &'static str);
 
-const IN_TURN: Program = (Work::InTurn, 1, "one publish at a time");
 const TASKS: Program = (Work::Tasks, 100, "100 tasks that publish");
 const AT_ONCE: Program = (Work::Confirmed, 1_000, "1,000 publishes at once");
-const OWN_IDS: Program = (
-    Work::Confirmed,
-    1_000,
-    "1,000 publishes at once, with own ids",
-);
-const FEW_AT_ONCE: Program = (Work::Confirmed, 100, "100 publishes at once");
+const SHORT_LIFE: Program = (Work::Confirmed, 100, "connect, publish 100, close");
 const SUBSCRIPTION: Program = (Work::Consume, 100, "`Subscription`");
 const WORKER: Program = (Work::Worker, 10, "`Worker`");
 
@@ -32,36 +29,27 @@ const NULL: Option<QueueType> = None;
 const CLASSIC: Option<QueueType> = Some(QueueType::Classic);
 const QUORUM: Option<QueueType> = Some(QueueType::Quorum);
 
-/// The queue, the size of a body, the program, and the fewest messages in a timed run.
+/// The queue, the size of a body, the program, and the messages of the warm-up.
 type Line = (Option<QueueType>, usize, Program, u64);
 
 const TARGETS: &[Line] = &[
-    (NULL, SMALL, IN_TURN, 2_000),
-    (NULL, SMALL, TASKS, 10_000),
-    (NULL, SMALL, AT_ONCE, 10_000),
-    (NULL, SMALL, SUBSCRIPTION, 10_000),
-    (NULL, SMALL, WORKER, 4_000),
-    (NULL, LARGE, AT_ONCE, 5_000),
-    (NULL, LARGE, SUBSCRIPTION, 5_000),
-    (NULL, HUGE, FEW_AT_ONCE, 400),
-    (CLASSIC, SMALL, AT_ONCE, 20_000),
-    (CLASSIC, SMALL, OWN_IDS, 20_000),
-    (CLASSIC, SMALL, SUBSCRIPTION, 8_000),
-    (CLASSIC, LARGE, AT_ONCE, 3_000),
-    (CLASSIC, LARGE, FEW_AT_ONCE, 2_000),
-    (CLASSIC, LARGE, SUBSCRIPTION, 1_200),
+    (CLASSIC, SMALL, AT_ONCE, 2_000),
+    (CLASSIC, SMALL, SUBSCRIPTION, 2_000),
+    (CLASSIC, LARGE, AT_ONCE, 1_000),
+    (CLASSIC, LARGE, SUBSCRIPTION, 200),
+    (CLASSIC, SMALL, SHORT_LIFE, 0),
+    (NULL, SMALL, TASKS, 5_000),
+    (NULL, SMALL, WORKER, 2_000),
 ];
 
 const LIVE: &[Line] = &[
-    (QUORUM, SMALL, AT_ONCE, 8_000),
-    (QUORUM, SMALL, SUBSCRIPTION, 5_000),
+    (QUORUM, SMALL, AT_ONCE, 2_000),
+    (QUORUM, SMALL, SUBSCRIPTION, 2_000),
 ];
 
 const TLS: &[Line] = &[
-    (NULL, SMALL, AT_ONCE, 10_000),
-    (NULL, SMALL, SUBSCRIPTION, 10_000),
-    (NULL, LARGE, AT_ONCE, 3_000),
-    (NULL, LARGE, SUBSCRIPTION, 1_500),
+    (NULL, SMALL, AT_ONCE, 5_000),
+    (NULL, SMALL, SUBSCRIPTION, 5_000),
 ];
 
 /// bunny-rs is built without TLS, and CloudAMQP's client takes no private certificate authority.
@@ -73,7 +61,7 @@ struct Cell {
     /// `None` is the null broker.
     queue: Option<QueueType>,
     size: usize,
-    count: u64,
+    warm_up: u64,
     tls: bool,
 }
 
@@ -95,11 +83,11 @@ fn cells(part: Part) -> impl Iterator<Item = Cell> {
     };
     lines
         .iter()
-        .map(move |&(queue, size, program, count)| Cell {
+        .map(move |&(queue, size, program, warm_up)| Cell {
             program,
             queue,
             size,
-            count,
+            warm_up,
             tls: part == Part::Tls,
         })
 }
@@ -133,8 +121,8 @@ fn page(part: Part, rounds: usize, rows: &[Row]) -> Vec<String> {
     });
     if part == Part::Targets {
         page.push(format!(
-            "A `Worker` consumes with handlers that run in parallel. *With own ids*, the program \
-             sets each message id, as an outbox does.\n\n![The CPU time of five clients]({})",
+            "A `Worker` consumes with handlers that run in parallel. In *connect, publish 100, \
+             close*, each process lives for 100 messages, and its whole life counts.\n\n![The CPU time of five clients]({})",
             plot::BARS
         ));
     }
@@ -153,8 +141,7 @@ impl Cell {
         });
         let size: &str = match self.size {
             SMALL => "256 B",
-            LARGE => "64 KiB",
-            _ => "1 MiB",
+            _ => "64 KiB",
         };
         let tls = if self.tls { ", TLS" } else { "" };
         format!("{broker}, {size}{tls}: {}", self.program.2)
@@ -164,16 +151,13 @@ impl Cell {
         let (work, window, _) = self.program;
         let (address, mut args) = brokers.reach(self.queue, self.tls)?;
         args.extend(["--service".into(), "--new-bodies".into()]);
-        if self.program == OWN_IDS {
-            args.push("--own-ids".into());
+        if self.program == SHORT_LIFE {
+            args.push("--whole-life".into());
         }
-        // The depth of a queue changes what a message costs RabbitMQ, and large bodies pay for
-        // fresh memory early in a run. So there all clients get the same number of messages.
-        let is_fixed: bool = self.queue.is_some() || self.size != SMALL;
-        let count = context.count(self.count);
+        let count: u64 = self.warm_up.max(MESSAGES_IN_LIFE);
         let job = Job {
             window,
-            warm_up: if is_fixed { count / 10 } else { count / 2 },
+            warm_up: self.warm_up,
             args,
             ..Job::new(work, address, self.size, count)
         };
@@ -189,7 +173,12 @@ impl Cell {
         let contest = Contest {
             work: self.name(),
             entries,
-            run_time: (!is_fixed).then_some(RUN),
+            least_time: RUN,
+            // The depth of a queue changes what a message costs.
+            counts: match self.queue {
+                Some(_) if self.program != SHORT_LIFE => Counts::Shared,
+                Some(_) | None => Counts::Separate,
+            },
         };
         let Some(queue) = self.queue else {
             return contest.hold_with(context, run_round);
@@ -200,15 +189,19 @@ impl Cell {
             warm_up: 0,
             ..Job::new(Work::Fill, address, self.size, count)
         };
-        let (fill, all) = (fill.load(context, SOCKET), job.warm_up + count);
+        let fill: Load = fill.load(context, SOCKET);
         contest.hold_with(context, |entry: &Entry| {
+            let all: u64 = self.warm_up + entry.count;
             // The run before has left its messages, also if it was a consumer that failed.
             brokers.purge(queue)?;
             if self.consumes() {
                 fill.run(all)?;
                 brokers.expect_depth(queue, all)?;
             }
-            let round: Round = run_round(entry)?;
+            let round: Round = match self.program {
+                SHORT_LIFE => run_lives(entry)?,
+                _ => run_round(entry)?,
+            };
             if round.is_ok() {
                 let left = brokers.expect_depth(queue, if self.consumes() { 0 } else { all });
                 left.map_err(|error| format!("after {}: {error}", entry.name))?;
@@ -226,10 +219,29 @@ fn run_round(entry: &Entry) -> Result<Round, Failure> {
     }
 }
 
+/// One timed run that adds up many short-lived processes.
+fn run_lives(entry: &Entry) -> Result<Round, Failure> {
+    let life = Entry {
+        count: MESSAGES_IN_LIFE,
+        ..entry.clone()
+    };
+    let mut sum = Report::default();
+    while sum.acked < entry.count {
+        let report: Report = match run_round(&life)? {
+            Ok(report) => report,
+            unfinished => return Ok(unfinished),
+        };
+        sum.acked += report.acked;
+        sum.cpu += report.cpu;
+        sum.wall += report.wall;
+        sum.peak_memory = sum.peak_memory.max(report.peak_memory);
+    }
+    Ok(Ok(sum))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::measure::Load;
     use crate::side_by_side::floors::Floors;
 
     #[test]

@@ -2,7 +2,7 @@
 
 use super::{AMQP_CLIENT, AMQPRS, Job, LAPIN, NULL_BROKER, RABBITMQ_C, SHORT_RUN};
 use crate::load::{Failure, Work};
-use crate::side_by_side::contest::Contest;
+use crate::side_by_side::contest::{Contest, Counts};
 use crate::side_by_side::results::Measured;
 use crate::side_by_side::{Context, table};
 
@@ -45,7 +45,8 @@ pub(super) fn run(context: &Context) -> Result<Measured, Failure> {
         let contest = Contest {
             work: work.into(),
             entries: job.entries(context, &clients),
-            run_time: Some(SHORT_RUN),
+            least_time: SHORT_RUN,
+            counts: Counts::Separate,
         };
         measured.rows.extend(contest.hold(context)?);
     }

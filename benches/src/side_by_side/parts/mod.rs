@@ -15,8 +15,8 @@ use super::{Context, Part};
 use crate::load::{Failure, Work};
 use crate::measure::Load;
 
-/// How long a timed run lasts, if its number of messages is not fixed.
-const RUN: Duration = Duration::from_millis(250);
+/// The least time of a run.
+const RUN: Duration = Duration::from_secs(2);
 /// The same, for the parts that compare no close times.
 const SHORT_RUN: Duration = Duration::from_millis(150);
 

@@ -8,7 +8,7 @@ use super::{AMQP_CLIENT, AMQPRS, Job, LAPIN, SHORT_RUN};
 use crate::load::{Failure, Work};
 use crate::measure::{BrokerProcess, Load};
 use crate::side_by_side::Context;
-use crate::side_by_side::contest::{Contest, Entry};
+use crate::side_by_side::contest::{Contest, Counts, Entry};
 use crate::side_by_side::results::{Measured, OURS, Row};
 
 /// What was measured for one value of a series.
@@ -82,7 +82,8 @@ fn measure_step(context: &Context, series: &Series, value: u64) -> Result<Step, 
     let contest = Contest {
         work: series.work(value),
         entries,
-        run_time: Some(SHORT_RUN),
+        least_time: SHORT_RUN,
+        counts: Counts::Separate,
     };
     let mut peers: Vec<Row> = contest.hold(context)?;
     let ours = Row {
