@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
 
 use super::channel::ConfirmChannel;
-use crate::driver::{ChannelCore, PublishSpan, Role};
+use crate::driver::{ChannelCore, PublishSpan};
 use crate::error::NotSent;
 use crate::message::Unsent;
 use crate::outcome::Outcome;
@@ -22,7 +22,6 @@ impl ConfirmChannel {
             core: &self.core,
             unsent,
             sent: None,
-            role: Role::Follower,
         }
     }
 }
@@ -31,7 +30,6 @@ struct Direct<'c, 'u> {
     core: &'c ChannelCore,
     unsent: &'u mut Unsent,
     sent: Option<(PublishSeq, PublishSpan)>,
-    role: Role,
 }
 
 impl Direct<'_, '_> {
@@ -40,12 +38,8 @@ impl Direct<'_, '_> {
         let span: PublishSpan = PublishSpan::begin(self.core.id().number, self.unsent);
         // The waker goes in with the message, so the lock is taken once and not four times.
         match self.core.publish_and_wait(self.unsent, waker) {
-            Ok((seq, role)) => {
+            Ok(seq) => {
                 self.sent = Some((seq, span));
-                self.role = role;
-                if role == Role::Leader {
-                    waker.wake_by_ref();
-                }
                 Ok(())
             }
             Err(reason) => {
@@ -55,13 +49,6 @@ impl Direct<'_, '_> {
                 }
                 Err(reason)
             }
-        }
-    }
-
-    #[inline]
-    fn stop_leading(&mut self) {
-        if std::mem::replace(&mut self.role, Role::Follower) == Role::Leader {
-            self.core.release_burst();
         }
     }
 }
@@ -75,7 +62,6 @@ impl Future for Direct<'_, '_> {
             self.send(cx.waker())?;
             return Poll::Pending;
         };
-        self.stop_leading();
         let outcome: Outcome = match self.core.take_acked(seq) {
             true => Outcome::Acked,
             false => ready!(self.core.poll_outcome(seq, cx)),
@@ -91,7 +77,6 @@ impl Drop for Direct<'_, '_> {
     #[inline]
     fn drop(&mut self) {
         if let Some((seq, _)) = self.sent {
-            self.stop_leading();
             self.core.forget_publish(seq);
         }
     }

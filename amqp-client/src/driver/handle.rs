@@ -9,7 +9,6 @@ use amqp_codec::connection::TuneOk;
 use amqp_codec::{MethodId, ReplyCode, Request, ShortStr};
 use tracing::Span;
 
-use super::burst::Role;
 use super::call::Call;
 use super::event::Event;
 use super::state::{OutcomeWaker, Shared, State};
@@ -286,20 +285,15 @@ impl ChannelCore {
         self.shared().publish(&self.id, self.slot, unsent)
     }
 
-    /// Like [`publish`](Self::publish) in confirm mode, and wakes `waker` for the outcome. A leader
-    /// has to call [`release_burst`](Self::release_burst) soon.
+    /// Like [`publish`](Self::publish) in confirm mode, and wakes `waker` for the outcome.
     #[inline]
     pub(crate) fn publish_and_wait(
         &self,
         unsent: &mut Unsent,
         waker: &Waker,
-    ) -> Result<(PublishSeq, Role), NotSent> {
+    ) -> Result<PublishSeq, NotSent> {
         self.shared()
             .publish_and_wait(&self.id, self.slot, unsent, waker)
-    }
-
-    pub(crate) fn release_burst(&self) {
-        self.shared().release_burst();
     }
 
     /// Returns `true` if the publish is acked and its channel has not ended. In that case, removes the stored outcome.

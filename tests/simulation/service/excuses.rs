@@ -173,9 +173,6 @@ impl<'a> Excuses<'a> {
             // Each change leaves a channel behind.
             "NOT FORCED: pause between two changes of the prefetch"
                 if wait.work == Work::Delivery && self.changes_consumer(wait) => 100;
-            // The first publish of a burst starts the write for all.
-            "NOT FORCED: pause behind a publish that is not polled"
-                if self.was_under(wait, Circumstance::CallNotPolled) => 10;
             // The client looks from time to time whether a stall holds anybody up.
             "NOT FORCED: pause until a slow reader gets a limit"
                 if self.was_under(wait, Circumstance::UnlimitedReader) => 100;

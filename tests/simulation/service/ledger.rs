@@ -34,7 +34,6 @@ pub(super) struct Ledger {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Circumstance {
     FewFreeChannels,
-    CallNotPolled,
     /// Of a subscription to this queue.
     PrefetchChanged(usize),
     /// The program reads a backlog slowly, with acks and without a prefetch limit.

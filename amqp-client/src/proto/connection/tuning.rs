@@ -81,11 +81,6 @@ impl<P: PublishData> Connection<P> {
         !self.shared.events.is_empty()
     }
 
-    /// How many publishes [`take_settled`](Self::take_settled) would return.
-    pub(crate) fn settled_len(&self) -> usize {
-        self.shared.events.settled_len()
-    }
-
     /// Moves the settled publishes (the publishes that have an outcome) to the end of `taken`. Get each
     /// outcome from [`publish_state`](Self::publish_state). Alternatively, [`poll_event`](Self::poll_event) returns
     /// each publish with its outcome.
