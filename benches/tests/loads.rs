@@ -71,6 +71,13 @@ fn every_client_has_every_message_taken() {
 }
 
 #[test]
+fn a_whole_life_has_no_warm_up() {
+    let broker = NullBroker::start(Config::default()).unwrap();
+    run(SOCKET, broker.address(), "confirmed --whole-life", 100).unwrap();
+    assert_eq!(broker.published(), 100);
+}
+
+#[test]
 fn what_is_delivered_is_consumed() {
     let broker = NullBroker::start(Config::default()).unwrap();
     for (work, count) in [

@@ -43,13 +43,14 @@ where
     if options.work == Work::InTurn {
         options.window = 1;
     }
-    let options = &*options;
-    let meter = &*Box::leak(Box::new(Meter::new(options)));
-    let load = load(options, meter);
     if options.whole_life {
+        options.warm_up = 0;
         // Generating the bodies is not the client's work.
         options.messages();
     }
+    let options = &*options;
+    let meter = &*Box::leak(Box::new(Meter::new(options)));
+    let load = load(options, meter);
     let birth: Snapshot = Snapshot::take();
     let (runtime, in_main) = runtime(options)?;
     let load = async {

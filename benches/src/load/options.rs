@@ -62,7 +62,7 @@ pub struct Options {
     #[cfg(feature = "service")]
     #[arg(long)]
     pub service: bool,
-    /// Measure from the start of the runtime until the connection is closed.
+    /// Measure from the start of the runtime until the connection is closed. There is no warm-up.
     #[arg(long)]
     pub whole_life: bool,
     /// For a consumer: fail if no delivery comes for so long.

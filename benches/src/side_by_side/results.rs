@@ -161,6 +161,9 @@ impl Results {
         if context.percent != 100 {
             command += &format!(" --percent {}", context.percent);
         }
+        if !context.only.is_empty() {
+            command += &format!(" --only '{}'", context.only);
+        }
         Ok(Results {
             command,
             part: part.name(),

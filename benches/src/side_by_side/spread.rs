@@ -7,7 +7,7 @@ use serde::Serialize;
 /// The median of some values, the least and the greatest.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Spread {
-    /// The one in the middle.
+    /// The one in the middle, or the mean of the two there.
     pub median: f64,
     /// The least.
     pub min: f64,
@@ -20,8 +20,10 @@ impl Spread {
     pub(super) fn of(values: impl IntoIterator<Item = f64>) -> Option<Spread> {
         let mut values: Vec<f64> = values.into_iter().collect();
         values.sort_by(f64::total_cmp);
+        let upper: f64 = *values.get(values.len() / 2)?;
+        let lower: f64 = values[(values.len() - 1) / 2];
         Some(Spread {
-            median: *values.get(values.len() / 2)?,
+            median: lower.midpoint(upper),
             min: *values.first()?,
             max: *values.last()?,
         })
@@ -85,6 +87,7 @@ mod tests {
             spread.inverse().times(15.0).to_string(),
             "5.00 (3.00 to 15.0)"
         );
+        assert_eq!(Spread::of([9.0, 1.0, 2.0, 4.0]).unwrap().median, 3.0);
         assert_eq!(Spread::of([]), None);
     }
 

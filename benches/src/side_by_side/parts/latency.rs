@@ -1,6 +1,6 @@
 //! One publish, one confirm, in turn.
 
-use super::{AMQP_CLIENT, AMQPRS, Job, LAPIN, NULL_BROKER, RABBITMQ_C, RUN, SOCKET};
+use super::{AMQP_CLIENT, AMQPRS, Job, LAPIN, NULL_BROKER, RABBITMQ_C, SHORT_RUN, SOCKET};
 use crate::load::{Failure, Work};
 use crate::measure::{self, CallCounter};
 use crate::side_by_side::contest::{Contest, Counts};
@@ -26,7 +26,7 @@ pub(super) fn run(context: &Context) -> Result<Measured, Failure> {
     let contest = Contest {
         work: "one publish, one confirm, in turn, 16 B".into(),
         entries: job.entries(context, &[AMQP_CLIENT, SOCKET, RABBITMQ_C, AMQPRS, LAPIN]),
-        least_time: RUN,
+        least_time: SHORT_RUN,
         counts: Counts::Separate,
     };
     let mut rows: Vec<Row> = contest.hold(context)?;

@@ -15,9 +15,9 @@ use super::{Context, Part};
 use crate::load::{Failure, Work};
 use crate::measure::Load;
 
-/// The least time of a run.
+/// The least time of a run in the main benchmark.
 const RUN: Duration = Duration::from_secs(2);
-/// The same, for the parts that compare no close times.
+/// The same, for the other parts.
 const SHORT_RUN: Duration = Duration::from_millis(150);
 
 const NULL_BROKER: &str = "The *null broker* runs on the same machine, answers at once and stores \
