@@ -1,13 +1,13 @@
 //! Compares the client's verdict on a server's chain with that of `openssl verify`.
 
 use std::fs;
-use std::process::Command;
 
 use amqp_client::config::Tls;
 use amqp_tests::pki::Certified;
 use tempfile::TempDir;
 
 use crate::certificates::{server, shake};
+use crate::openssl;
 
 /// Why the verdicts differ.
 const SAME: &str = "";
@@ -132,20 +132,8 @@ impl Files {
         files
     }
 
-    fn openssl(&self, arguments: &str) -> (bool, String) {
-        let output = Command::new("openssl")
-            .args(arguments.split_whitespace())
-            .current_dir(&self.directory)
-            .output()
-            .expect("scripts/setup installs openssl");
-        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        (output.status.success(), text)
-    }
-
     fn make(&self, arguments: &str) -> String {
-        let (succeeded, text) = self.openssl(arguments);
-        assert!(succeeded, "openssl {arguments}: {text}");
-        text
+        openssl::run(self.directory.path(), arguments)
     }
 
     /// Returns a certificate in PEM. Without an issuer it is self-signed.
@@ -201,7 +189,7 @@ impl Files {
         // With `-partial_chain`, a trusted certificate need not be self-signed.
         let command = "verify -partial_chain -purpose sslserver -verify_hostname localhost \
                        -trusted trusted.pem -untrusted sent.pem sent.pem";
-        self.openssl(command).1
+        openssl::try_run(self.directory.path(), command).1
     }
 }
 

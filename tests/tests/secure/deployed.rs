@@ -3,7 +3,6 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::process::Command;
 
 use amqp_client::config::{Tls, Verify};
 use amqp_client::error::TlsReason::{self, *};
@@ -11,6 +10,7 @@ use amqp_client::{ConnectOptions, Sasl, Uri};
 use amqp_tests::pki::Certified;
 
 use crate::node::{ClientCertificates, Listener, Node, connect};
+use crate::openssl;
 
 on_each_broker!(
     a_self_signed_server_certificate,
@@ -49,14 +49,7 @@ impl<'n> Files<'n> {
     }
 
     fn openssl(&self, arguments: &str) -> String {
-        let output = Command::new("openssl")
-            .args(arguments.split_whitespace())
-            .current_dir(&self.directory)
-            .output()
-            .expect("scripts/setup installs openssl");
-        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert!(output.status.success(), "openssl {arguments}: {text}");
-        text
+        openssl::run(&self.directory, arguments)
     }
 
     /// Makes `own.pem`, a certificate of version 1 for `own.key`.

@@ -28,6 +28,7 @@ mod deployed;
 mod early;
 mod login;
 mod node;
+mod openssl;
 mod secrets;
 mod tls;
 mod tls_settings;
