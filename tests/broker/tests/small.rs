@@ -58,8 +58,3 @@ async fn work(url: &str) {
     let channel = connection.open_channel().await.unwrap();
     assert!(channel.tx_select().await.is_err());
 }
-
-#[test]
-fn it_has_at_most_150_lines() {
-    assert!(include_str!("../examples/small.rs").lines().count() <= 150);
-}

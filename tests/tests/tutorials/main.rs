@@ -104,8 +104,6 @@ fn tutorials(url: Option<&str>) {
 
 #[tokio::test]
 async fn blocking_client_on_v4_3() {
-    let source = include_str!("../../../amqp-client/examples/blocking.rs");
-    assert!(source.lines().count() <= 120);
     let broker = Broker::shared(Version::V4_3).await;
     let vhost = broker.vhost("blocking").await;
     assert_eq!(

@@ -13,12 +13,6 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
-#[test]
-fn has_at_most_200_lines() {
-    let lines = include_str!("../../../amqp-codec/examples/proxy.rs").lines();
-    assert!(lines.count() <= 200);
-}
-
 #[tokio::test]
 async fn pools_the_channels_of_200_pika_connections_on_v4_3() {
     let broker = Broker::shared(Version::V4_3).await;

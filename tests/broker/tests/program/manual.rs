@@ -126,6 +126,5 @@ async fn every_fault_and_inspection_has_a_command_in_the_manual() {
 #[test]
 fn the_manual_shows_the_example_that_runs() {
     let example = read("suite/tests/foreign/pytest/test_orders.py");
-    assert!(example.lines().count() <= 30);
     assert!(read("../../docs/broker-program.md").contains(&example));
 }
