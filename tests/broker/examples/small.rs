@@ -1,150 +1,257 @@
-//! A broker in 150 lines: queues on the default exchange, with confirms, returns, acks and
-//! prefetch. It chooses no optional feature, so it refuses transactions. Any login works after
-//! `cargo run -p amqp-broker --example small -- 127.0.0.1:5673`.
+//! A broker in one file: queues on the default exchange, with confirms, returns, acks and prefetch.
+//! It accepts any login. It chooses no optional feature, so it refuses transactions.
+//!
+//! ```text
+//! cargo run -p amqp-broker --example small -- 127.0.0.1:5673
+//! ```
+//!
+//! Each client has a task, which moves bytes between its socket and its `Connection`. The
+//! connection turns the bytes into events, and the `Broker` that all tasks share answers them.
+//!
+//! To avoid deadlocks, a task that needs two locks takes the broker's first, and then that of one
+//! connection.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::io::Result;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+use std::{env, future, io};
 
-use amqp_codec::server::{Batch, Config, Connection, ConsumerId, Event, Message};
-use amqp_codec::server::{Delivered, Outcome, Redelivered};
+use amqp_codec::server::{
+    Batch, ChannelId, Config, Connection, ConsumerId, Delivered, Event, Input, Message, Outcome,
+    Publish, Redelivered,
+};
 use amqp_codec::{Method, ReplyCode, ShortStr, queue};
 use bytes::Buf;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
-type Name = ShortStr<'static>;
-type Queues = BTreeMap<Name, Queue>;
-
-/// A client: its connection, and what wakes the connection's task. A delivery keeps where to requeue its message.
-struct Client(Mutex<Connection<(Name, Message)>>, Notify);
-
-#[derive(Default)]
-struct Queue {
-    /// Messages, and whether they were delivered before.
-    messages: VecDeque<(Message, bool)>,
-    consumers: VecDeque<(Arc<Client>, ConsumerId)>,
-}
+type QueueName = ShortStr<'static>;
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<()> {
-    let address = std::env::args().nth(1).unwrap_or("127.0.0.1:5673".into());
+async fn main() -> io::Result<()> {
+    let address: String = env::args().nth(1).unwrap_or("127.0.0.1:5673".into());
     listen(TcpListener::bind(address).await?).await
 }
 
-pub(crate) async fn listen(listener: TcpListener) -> Result<()> {
-    let queues = Arc::default();
+pub(crate) async fn listen(listener: TcpListener) -> io::Result<()> {
+    let broker: Arc<Mutex<Broker>> = Arc::default();
     loop {
-        tokio::spawn(serve(listener.accept().await?.0, Arc::clone(&queues)));
+        let (socket, _) = listener.accept().await?;
+        tokio::spawn(serve(socket, Arc::clone(&broker)));
     }
 }
 
-/// Locks for one step. The order is always queues, then one connection.
-fn with<T, R>(mutex: &Mutex<T>, step: impl FnOnce(&mut T) -> R) -> R {
-    step(&mut mutex.lock().unwrap_or_else(PoisonError::into_inner))
-}
-
-/// Reads, handles and writes until the connection has ended.
-async fn serve(mut socket: TcpStream, queues: Arc<Mutex<Queues>>) -> Result<()> {
-    let (connection, mut input) = Connection::accept(Arc::new(Config::new(&[])), Instant::now());
-    let client = Arc::new(Client(Mutex::new(connection), Notify::new()));
+/// Reads, handles events and writes, until the client's connection has ended.
+async fn serve(mut socket: TcpStream, broker: Arc<Mutex<Broker>>) -> io::Result<()> {
+    let config = Arc::new(Config::new(&[]));
+    let (connection, mut input) = Connection::accept(config, Instant::now());
+    let client = Arc::new(Client {
+        connection: Mutex::new(connection),
+        wake: Notify::new(),
+    });
     let (mut reader, mut writer) = socket.split();
-    let mut batch = Batch::new();
+    let mut output = Batch::new();
+
     loop {
-        while let Some(event) = with(&client.0, |it| it.poll(&mut input, Instant::now())) {
-            with(&queues, |queues| handle(&client, queues, event));
+        while let Some(event) = client.next_event(&mut input) {
+            lock(&broker).handle(&client, event);
         }
-        let (reads, ended, deadline) = with(&client.0, |it| {
-            it.take_output(&mut batch, Instant::now());
-            (it.wants_input(), it.has_ended(), it.deadline())
-        });
-        if ended && batch.is_empty() {
+
+        client.connection().take_output(&mut output, Instant::now());
+        // A connection that has ended can still have a last frame to write.
+        if client.connection().has_ended() && output.is_empty() {
             return writer.shutdown().await;
         }
-        let deadline = deadline.unwrap_or_else(|| Instant::now() + Duration::from_secs(3600));
-        let transport = tokio::select! {
-            read = reader.read_buf(input.buffer()), if reads => read,
-            written = writer.write_buf(&mut batch), if batch.has_remaining() => written,
-            () = client.1.notified() => continue,
-            () = tokio::time::sleep_until(deadline.into()) => continue,
+
+        // While the connection wants no input, TCP slows the client down.
+        let wants_input: bool = client.connection().wants_input();
+        let deadline: Option<Instant> = client.connection().deadline();
+        let transferred: io::Result<usize> = tokio::select! {
+            read = reader.read_buf(input.buffer()), if wants_input => read,
+            written = writer.write_buf(&mut output), if output.has_remaining() => written,
+            () = client.wake.notified() => continue,
+            () = sleep_until(deadline) => continue,
         };
-        if !matches!(transport, Ok(1..)) {
-            with(&client.0, Connection::disconnected);
+        if let Ok(0) | Err(_) = transferred {
+            // Do not return yet: the next events give back the messages that had no ack.
+            client.connection().disconnected();
         }
     }
 }
 
-fn handle(client: &Arc<Client>, queues: &mut Queues, event: Event<(Name, Message)>) {
-    let mut back = Vec::new();
-    with(&client.0, |connection| match event {
-        Event::Login(_) => connection.accept_login(),
-        Event::Open { .. } => connection.accept_open(),
-        Event::Request { channel, method } => match method {
-            Method::QueueDeclare(mut declare) => {
-                if declare.queue.is_empty() {
-                    let name = format!("amq.gen-{}", queues.len());
-                    declare.queue = ShortStr::cut(&name).into_owned();
-                }
-                let queue = queues.entry(declare.queue.clone()).or_default();
-                let mut ok = queue::DeclareOk::default();
-                (ok.queue, ok.message_count) = (declare.queue, queue.messages.len() as u32);
-                connection.reply(channel, ok);
-            }
+struct Client {
+    connection: Mutex<Connection<Unacked>>,
+    /// Wakes the client's task when another task has given its connection something to write.
+    wake: Notify,
+}
+
+impl Client {
+    fn connection(&self) -> MutexGuard<'_, Connection<Unacked>> {
+        lock(&self.connection)
+    }
+
+    /// Unlocks the connection before it returns, so that the caller may lock the broker.
+    fn next_event(&self, input: &mut Input) -> Option<Event<Unacked>> {
+        self.connection().poll(input, Instant::now())
+    }
+}
+
+/// What the broker needs to requeue a delivery. The connection keeps it until the client settles
+/// the delivery, or the channel closes.
+struct Unacked {
+    queue: QueueName,
+    message: Message,
+}
+
+#[derive(Default)]
+struct Broker {
+    queues: BTreeMap<QueueName, Queue>,
+}
+
+impl Broker {
+    fn handle(&mut self, client: &Arc<Client>, event: Event<Unacked>) {
+        match event {
+            Event::Login(_) => client.connection().accept_login(),
+            Event::Open { .. } => client.connection().accept_open(),
+            Event::Request { channel, method } => self.answer(client, channel, method),
+            Event::Consume { consumer, consume } => self.consume(client, consumer, &consume.queue),
+            Event::Publish(publish) => self.publish(client, publish),
+            Event::Settled {
+                outcome: Outcome::Requeued,
+                deliveries,
+                ..
+            } => self.requeue(deliveries),
+            Event::ChannelClosed { unsettled, .. } => self.requeue(unsettled),
+            // An acked message is dropped here. `Queue::deliver` notices cancelled consumers.
+            _ => {}
+        }
+
+        // The event may have added a message or a consumer, or made room for a delivery. A larger
+        // broker would visit only the queues that the event concerns.
+        for (name, queue) in &mut self.queues {
+            queue.deliver(name);
+        }
+    }
+
+    fn answer(&mut self, client: &Client, channel: ChannelId, request: Method<'static>) {
+        let mut connection = client.connection();
+        match request {
+            Method::QueueDeclare(declare) => connection.reply(channel, self.declare(declare.queue)),
             other => connection.fail(channel, ReplyCode::NOT_IMPLEMENTED, &other.id().to_string()),
-        },
-        Event::Consume { consumer, consume } => match queues.get_mut(&consume.queue) {
-            Some(queue) => {
-                connection.accept_consumer(consumer);
-                queue.consumers.push_back((client.clone(), consumer));
-            }
-            None => connection.fail(consumer.channel(), ReplyCode::NOT_FOUND, "no such queue"),
-        },
-        Event::Publish(publish) => {
-            let message = publish.message;
-            match queues.get_mut(message.routing_key().as_bytes()) {
-                Some(queue) => queue.messages.push_back((message, false)),
-                None if !publish.mandatory => {}
-                None => connection.return_message(publish.id, ReplyCode::NO_ROUTE, &message),
-            }
-            connection.confirm(publish.id);
         }
-        Event::Settled {
-            deliveries: messages,
-            outcome: Outcome::Requeued,
-            ..
-        } => back = messages,
-        Event::ChannelClosed { unsettled, .. } => back = unsettled,
-        _ => {}
-    });
-    for (name, message) in back.into_iter().rev() {
-        let queue = queues.entry(name).or_default();
-        queue.messages.push_front((message, true));
     }
-    queues.iter_mut().for_each(deliver);
+
+    fn declare(&mut self, mut name: QueueName) -> queue::DeclareOk<'static> {
+        if name.is_empty() {
+            // The client asks for a name. No queue is ever deleted, so the count does not repeat.
+            let generated: String = format!("amq.gen-{}", self.queues.len());
+            name = ShortStr::cut(&generated).into_owned();
+        }
+        let queue: &Queue = self.queues.entry(name.clone()).or_default();
+        queue::DeclareOk {
+            queue: name,
+            message_count: queue.messages.len() as u32,
+            ..Default::default()
+        }
+    }
+
+    fn consume(&mut self, client: &Arc<Client>, id: ConsumerId, name: &QueueName) {
+        let mut connection = client.connection();
+        let Some(queue) = self.queues.get_mut(name) else {
+            connection.fail(id.channel(), ReplyCode::NOT_FOUND, "no such queue");
+            return;
+        };
+        connection.accept_consumer(id);
+        queue.consumers.push_back(Consumer {
+            client: Arc::clone(client),
+            id,
+        });
+    }
+
+    fn publish(&mut self, client: &Client, publish: Publish) {
+        let mut connection = client.connection();
+        let message: Message = publish.message;
+        // On the default exchange, the routing key is the name of the queue.
+        if let Some(queue) = self.queues.get_mut(message.routing_key().as_bytes()) {
+            queue.messages.push_back((message, Redelivered(false)));
+        } else if publish.mandatory {
+            connection.return_message(publish.id, ReplyCode::NO_ROUTE, &message);
+        }
+        // Every publish needs an answer, also after a return, and without confirm mode.
+        connection.confirm(publish.id);
+    }
+
+    fn requeue(&mut self, deliveries: Vec<Unacked>) {
+        // Each goes to the front of its queue, so starting with the last keeps their order.
+        for Unacked { queue, message } in deliveries.into_iter().rev() {
+            let queue: &mut Queue = self.queues.entry(queue).or_default();
+            queue.messages.push_front((message, Redelivered(true)));
+        }
+    }
 }
 
-/// Gives messages to consumers in turn, as long as one has room.
-fn deliver((name, queue): (&Name, &mut Queue)) {
-    let mut without_room = 0;
-    while let Some((message, again)) = queue.messages.front()
-        && without_room < queue.consumers.len()
-        && let Some((client, consumer)) = queue.consumers.pop_front()
-    {
-        let kept = (name.clone(), message.clone());
-        let delivered = with(&client.0, |it| {
-            it.deliver(consumer, message, Redelivered(*again), kept)
-        });
-        match delivered {
-            Delivered::Gone(_) => continue,
-            Delivered::NoRoom(_) => without_room += 1,
-            Delivered::Unsettled | Delivered::Settled(_) => {
-                queue.messages.pop_front();
-                without_room = 0;
+#[derive(Default)]
+struct Queue {
+    messages: VecDeque<(Message, Redelivered)>,
+    /// The first one is offered the next message.
+    consumers: VecDeque<Consumer>,
+}
+
+impl Queue {
+    /// Gives messages to the consumers in turn, as long as one of them has room.
+    fn deliver(&mut self, name: &QueueName) {
+        let mut full_consumers: usize = 0;
+        while let Some((message, redelivered)) = self.messages.front()
+            && full_consumers < self.consumers.len()
+            && let Some(consumer) = self.consumers.pop_front()
+        {
+            match consumer.offer(name, message, *redelivered) {
+                Delivered::Unsettled | Delivered::Settled(_) => {
+                    self.messages.pop_front();
+                    full_consumers = 0;
+                }
+                Delivered::NoRoom(_) => full_consumers += 1,
+                // The consumer has ended, so it gets no further turn.
+                Delivered::Gone(_) => continue,
             }
+            consumer.client.wake.notify_one();
+            self.consumers.push_back(consumer);
         }
-        client.1.notify_one();
-        queue.consumers.push_back((client, consumer));
+    }
+}
+
+struct Consumer {
+    client: Arc<Client>,
+    id: ConsumerId,
+}
+
+impl Consumer {
+    /// Delivers the message if there is room. The connection keeps track of the prefetch.
+    fn offer(
+        &self,
+        queue: &QueueName,
+        message: &Message,
+        redelivered: Redelivered,
+    ) -> Delivered<Unacked> {
+        let unacked = Unacked {
+            queue: queue.clone(),
+            message: message.clone(),
+        };
+        self.client
+            .connection()
+            .deliver(self.id, message, redelivered, unacked)
+    }
+}
+
+/// Ignores poisoning, so that a panic in the task of one client does not end the others.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+async fn sleep_until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline.into()).await,
+        None => future::pending().await,
     }
 }
