@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::Run;
 use super::teardown::{Fault, Teardown, TornDown};
-use crate::basics::{Stumble, Usage};
+use crate::basics::{BASICS, Stumble, Usage};
 use crate::check::Check;
 use crate::context::Context;
 use crate::edition;
@@ -33,6 +33,14 @@ pub(super) enum Care {
     Always,
 }
 
+/// The name of a check, and whether it is chopped.
+pub(super) type CaseKey = (&'static str, bool);
+
+/// Whether this is the plainest check of a method that other checks need for their set-up.
+pub(super) fn is_basic(check: &str) -> bool {
+    BASICS.iter().any(|basic| basic.check == check)
+}
+
 /// One run of one check.
 #[derive(Debug, Clone)]
 pub(super) struct Case {
@@ -42,7 +50,7 @@ pub(super) struct Case {
 }
 
 impl Case {
-    pub(super) fn key(&self) -> (&'static str, bool) {
+    pub(super) fn key(&self) -> CaseKey {
         (self.check.name, self.chop)
     }
 
@@ -76,10 +84,8 @@ impl Run {
         let failure = outcome.as_ref().err();
         let unannounced =
             !record.trials.tried().is_empty() && failure.is_none_or(|it| it.found != NOT_ANNOUNCED);
-        let (stumble, used) = (
-            record.usage.stumble(failure),
-            record.usage.used_by(case.check.name),
-        );
+        let failed_basic: Option<Stumble> = record.usage.stumble(failure);
+        let used: Vec<&str> = record.usage.used_by(case.check.name);
         let careful = match care {
             Care::Never => false,
             Care::UnlessFailed => !failure.is_some_and(Failure::may_be_the_end),
@@ -103,7 +109,7 @@ impl Run {
             breaches: record.breaches(),
             case,
             outcome,
-            stumble,
+            failed_basic,
             used,
             unannounced,
             lost,
@@ -177,7 +183,7 @@ pub const PANIC: &str = "panic";
 pub(super) struct Ran {
     pub(super) case: Case,
     pub(super) outcome: Result<(), Failure>,
-    pub(super) stumble: Option<Stumble>,
+    pub(super) failed_basic: Option<Stumble>,
     /// The basic checks of the methods that it sent.
     pub(super) used: Vec<&'static str>,
     /// It used an extension that the broker does not announce.
@@ -234,7 +240,7 @@ impl Ran {
                 chop: false,
             },
             outcome: Err(fault.failure.clone()),
-            stumble: None,
+            failed_basic: None,
             used: Vec::new(),
             capabilities: Table::EMPTY,
             breaches: Vec::new(),

@@ -3,12 +3,12 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use super::book::Book;
 use super::case::{Care, Case, Ran};
+use super::progress::Progress;
 use super::{Run, UNDER_WAY, teardown};
 use crate::incident::{Incident, Lost};
 use crate::record::Leftover;
-use crate::report::{CheckResult, label};
+use crate::report::label;
 
 /// The broker was lost: which checks can have done it.
 pub(super) struct Loss {
@@ -21,11 +21,11 @@ pub(super) struct Loss {
 
 impl Run {
     /// Runs the checks that can have done it again, each by itself, and puts those back into `cases` that cannot.
-    pub(super) async fn find_culprits<F: FnMut(&CheckResult)>(
+    pub(super) async fn find_culprits(
         self: &Rc<Self>,
         loss: Loss,
         cases: &mut VecDeque<Case>,
-        book: &mut Book<'_, F>,
+        progress: &mut Progress<'_>,
     ) {
         let (later, unconnected): (Vec<Ran>, Vec<Ran>) =
             loss.later.into_iter().partition(|ran| ran.reached);
@@ -54,8 +54,8 @@ impl Run {
                 && let Some(before) = again.pop_front()
             {
                 run += 1;
-                if !book.has(&before.case) {
-                    self.investigate(before.case, &mut incident, book).await;
+                if !progress.schedule.is_finished(&before.case) {
+                    self.investigate(before.case, &mut incident, progress).await;
                 }
             }
             incident.cleared = all > 0 && run == all && incident.culprits.is_empty();
@@ -70,22 +70,22 @@ impl Run {
                 ran.lost = Some(incident.lost);
             }
             incident.culprits.extend(ran.did_it().map(|(_, name)| name));
-            book.ran(ran);
+            progress.record(ran);
         }
         for (at, ran) in (run..).zip(again) {
             let unknown = self.ends() && suspected(at, &incident.culprits);
-            self.put_back(ran, unknown.then_some(UNDER_WAY), cases, book);
+            self.put_back(ran, unknown.then_some(UNDER_WAY), cases, progress);
         }
-        book.incidents.push(incident);
+        progress.incidents.push(incident);
     }
 
     /// What becomes of a case that has met a lost broker, and has not run again. `doubt` says why its outcome does not count.
-    fn put_back<F: FnMut(&CheckResult)>(
+    fn put_back(
         &self,
         mut ran: Ran,
         doubt: Option<&str>,
         cases: &mut VecDeque<Case>,
-        book: &mut Book<'_, F>,
+        progress: &mut Progress<'_>,
     ) {
         // If the broker fell silent only in the teardown, the check has seen its rule kept.
         let stalled = ran
@@ -93,19 +93,19 @@ impl Run {
             .take()
             .is_some_and(|it| teardown::is_silence(&it.failure));
         match (ran.outcome.is_ok(), doubt) {
-            (true, _) if stalled => book.ran(ran),
-            (_, Some(why)) => book.not_run(ran.case, why),
-            (true, None) => book.ran(ran),
-            (false, None) if self.ends() => book.not_run(ran.case, self.why()),
+            (true, _) if stalled => progress.record(ran),
+            (_, Some(why)) => progress.record_not_run(ran.case, why),
+            (true, None) => progress.record(ran),
+            (false, None) if self.ends() => progress.record_not_run(ran.case, self.why()),
             (false, None) => cases.push_front(ran.case),
         }
     }
 
     /// Runs each case while nothing else runs, so that no restart is needed to tell what it does to the broker.
-    pub(super) async fn each_alone<F: FnMut(&CheckResult)>(
+    pub(super) async fn each_alone(
         self: &Rc<Self>,
         cases: &mut VecDeque<Case>,
-        book: &mut Book<'_, F>,
+        progress: &mut Progress<'_>,
     ) {
         while !self.ends()
             && let Some(case) = cases.pop_front()
@@ -118,19 +118,19 @@ impl Run {
                 culprits: Vec::new(),
                 not_restarted: None,
             };
-            if let Some(lost) = self.investigate(case, &mut incident, book).await {
-                book.incidents.push(Incident { lost, ..incident });
+            if let Some(lost) = self.investigate(case, &mut incident, progress).await {
+                progress.incidents.push(Incident { lost, ..incident });
             }
         }
     }
 
     /// Runs a case by itself. If the broker does not survive, the basic checks of its methods show whether one of these
     /// is enough for that.
-    async fn investigate<F: FnMut(&CheckResult)>(
+    async fn investigate(
         self: &Rc<Self>,
         case: Case,
         incident: &mut Incident,
-        book: &mut Book<'_, F>,
+        progress: &mut Progress<'_>,
     ) -> Option<Lost> {
         let mut ran = self.alone(case, incident).await;
         let lost = ran.did_it().map(|(lost, _)| lost);
@@ -139,20 +139,21 @@ impl Run {
             leftovers.append(&mut ran.leftovers);
         }
         for basic in ran.used.iter().filter(|_| ran.lost.is_some()) {
-            if let Some(case) = book
-                .open_basic((basic, ran.case.chop))
+            if let Some(case) = progress
+                .schedule
+                .unfinished_basic((basic, ran.case.chop))
                 .filter(|_| !self.ends())
             {
                 let mut basic = self.alone(case, incident).await;
                 let fatal = basic.lost.is_some();
                 leftovers.append(&mut basic.leftovers);
-                book.ran(basic);
+                progress.record(basic);
                 if fatal {
                     break;
                 }
             }
         }
-        book.ran(ran);
+        progress.record(ran);
         self.tidy(leftovers, incident).await;
         lost
     }

@@ -1,10 +1,12 @@
 //! Runs checks side by side, each in a task of its own and under its own deadline, cleans up after each, and finds out
 //! which one it was when the broker does not survive.
 
-mod book;
+mod blame;
 mod case;
 mod culprits;
 mod extensions;
+mod progress;
+mod schedule;
 mod teardown;
 
 use std::cell::Cell;
@@ -30,10 +32,10 @@ use crate::target::Target;
 use crate::verdict::Verdict;
 use crate::wire::Chop;
 
-use book::Book;
 use case::{Care, Case, Ran};
 use culprits::Loss;
-use teardown::Lessons;
+use progress::Progress;
+use teardown::TeardownDefects;
 
 pub use case::PANIC;
 pub(crate) use teardown::{Action, delete};
@@ -130,7 +132,7 @@ pub(crate) async fn run_and_learn(
     target: &Target,
     profile: Option<&Profile>,
     options: &Options,
-    done: impl FnMut(&CheckResult),
+    mut done: impl FnMut(&CheckResult),
 ) -> (Found, Vec<&'static str>) {
     let cases = cases(checks, options);
     let run = Rc::new(Run {
@@ -145,26 +147,30 @@ pub(crate) async fn run_and_learn(
         single: cases.len() == 1,
         defects: Default::default(),
         unannounced: Rc::default(),
-        lessons: Lessons::default(),
+        teardown_defects: TeardownDefects::default(),
     });
-    let mut book = Book::new(&run, &cases, profile, done);
+    let mut progress = Progress::new(&run, &cases, profile, &mut done);
     let (mut last, cases): (VecDeque<Case>, VecDeque<Case>) =
         cases.into_iter().partition(|case| case.check.name == LAST);
     let (mut hurting, mut others): (VecDeque<Case>, VecDeque<Case>) =
         cases.into_iter().partition(|case| case.check.hurts);
     let all = async {
         run.look().await;
-        run.all(&mut others, options.jobs.max(1), &mut book).await;
-        run.all(&mut hurting, 1, &mut book).await;
-        run.each_alone(&mut last, &mut book).await;
-        run.all(&mut others, 1, &mut book).await;
+        run.all(&mut others, options.jobs.max(1), &mut progress)
+            .await;
+        run.all(&mut hurting, 1, &mut progress).await;
+        run.each_alone(&mut last, &mut progress).await;
+        run.all(&mut others, 1, &mut progress).await;
     };
     LocalSet::new().run_until(all).await;
     for case in others.into_iter().chain(hurting).chain(last) {
-        book.not_run(case, run.why());
+        progress.record_not_run(case, run.why());
     }
     let there = run.unannounced.take().into_iter().filter(|(_, has)| *has);
-    (book.finish(), there.map(|(it, _)| it.capability).collect())
+    (
+        progress.finish(),
+        there.map(|(it, _)| it.capability).collect(),
+    )
 }
 
 /// How many cases there are: checks, twice those that are chopped too.
@@ -209,7 +215,7 @@ struct Run {
     /// Of the cases that are whole, and of those that are chopped.
     defects: [Rc<Defects>; 2],
     unannounced: Rc<Unannounced>,
-    lessons: Lessons,
+    teardown_defects: TeardownDefects,
 }
 
 /// What passes between an answer and the moment that its check learns of it.
@@ -225,27 +231,27 @@ impl Run {
     }
 
     /// Runs cases, `jobs` at once, until there are no more or the run [ends early](Self::ends): the rest stays in `cases`.
-    async fn all<F: FnMut(&CheckResult)>(
+    async fn all(
         self: &Rc<Self>,
         cases: &mut VecDeque<Case>,
         jobs: usize,
-        book: &mut Book<'_, F>,
+        progress: &mut Progress<'_>,
     ) {
-        book.promote(cases);
+        progress.schedule.put_urgent_first(cases);
         while !cases.is_empty() && !self.ends() {
-            if let Some(loss) = self.until_lost(cases, jobs, book).await {
-                self.find_culprits(loss, cases, book).await;
+            if let Some(loss) = self.until_lost(cases, jobs, progress).await {
+                self.find_culprits(loss, cases, progress).await;
             }
-            book.promote(cases);
+            progress.schedule.put_urgent_first(cases);
         }
     }
 
     /// Runs cases until there are no more, or the broker is lost.
-    async fn until_lost<F: FnMut(&CheckResult)>(
+    async fn until_lost(
         self: &Rc<Self>,
         cases: &mut VecDeque<Case>,
         jobs: usize,
-        book: &mut Book<'_, F>,
+        progress: &mut Progress<'_>,
     ) -> Option<Loss> {
         let mut running = JoinSet::new();
         // Those that ended after the last sign of life: what they found is not certain yet.
@@ -262,7 +268,7 @@ impl Run {
             while lost.is_none()
                 && running.len() < jobs
                 && !self.ends()
-                && let Some(case) = book.next(cases)
+                && let Some(case) = progress.schedule.next(cases)
             {
                 running.spawn_local(Rc::clone(self).case(case, care));
             }
@@ -285,14 +291,16 @@ impl Run {
                 let certain = |ran: &mut Ran| {
                     ran.ended + TOLERANCE < life || asked.is_some_and(|asked| ran.ended < asked)
                 };
-                recent.extract_if(.., certain).for_each(|ran| book.ran(ran));
+                recent
+                    .extract_if(.., certain)
+                    .for_each(|ran| progress.record(ran));
             }
         }
         if lost.is_none() && !self.ends() {
             lost = self.lost().await;
         }
         let Some(lost) = lost else {
-            recent.into_iter().for_each(|ran| book.ran(ran));
+            recent.into_iter().for_each(|ran| progress.record(ran));
             return None;
         };
         let life = match lost {
@@ -304,7 +312,7 @@ impl Run {
         let (under_way, before): (Vec<Ran>, Vec<Ran>) = until
             .into_iter()
             .partition(|ran| ran.ended + TOLERANCE >= life);
-        before.into_iter().for_each(|ran| book.ran(ran));
+        before.into_iter().for_each(|ran| progress.record(ran));
         Some(Loss {
             lost,
             under_way,

@@ -97,9 +97,9 @@ pub(super) struct Fault {
     pub(super) consumers: bool,
 }
 
-/// What a run has learned about its teardown.
+/// The actions of a teardown that the broker is known not to answer, or not to survive.
 #[derive(Debug, Default)]
-pub(super) struct Lessons {
+pub(super) struct TeardownDefects {
     silent: RefCell<BTreeSet<Action>>,
     /// With whether the check had left consumers: the connections of other checks can still be closed.
     fatal: RefCell<BTreeSet<(Action, bool)>>,
@@ -107,8 +107,8 @@ pub(super) struct Lessons {
     kept: RefCell<Vec<Wire>>,
 }
 
-impl Lessons {
-    pub(super) fn learn(&self, fault: &Fault) {
+impl TeardownDefects {
+    pub(super) fn record(&self, fault: &Fault) {
         if fault.lost.is_some() {
             self.fatal
                 .borrow_mut()
@@ -226,23 +226,23 @@ impl<'a> Teardown<'a> {
 
     /// Returns the failure of the action, if it is news.
     async fn attempt(&mut self, action: Action) -> Option<Failure> {
-        let lessons = &self.run.lessons;
+        let defects = &self.run.teardown_defects;
         let defect = self.record.usage.defect(action.basic());
         if defect == Some(Defect::Fatal)
-            || lessons
+            || defects
                 .fatal
                 .borrow()
                 .contains(&(action, self.closes_consumers(action)))
         {
             if action == Action::Close {
-                lessons.kept.borrow_mut().extend(self.record.open.take());
+                defects.kept.borrow_mut().extend(self.record.open.take());
                 self.troubled = true;
             }
             return None;
         }
         let own_connections = matches!(action, Action::Cancel | Action::Close);
         let brief = defect.is_some()
-            || lessons.silent.borrow().contains(&action)
+            || defects.silent.borrow().contains(&action)
             || (own_connections && self.stuck);
         let done = match action {
             Action::Cancel | Action::Close => self.on_each_connection(action, brief).await,
