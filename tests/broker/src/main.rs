@@ -1,4 +1,4 @@
-//! The broker in memory as a program, for tests in any language. docs/broker-program.md is its manual.
+//! The in-memory broker as a program, for tests in any language. docs/broker-program.md is its manual.
 
 mod json;
 mod program;

@@ -1,4 +1,4 @@
-//! Runs the RabbitMQ tutorials in `amqp-client/examples` on the broker in memory and on RabbitMQ, and compares their output.
+//! Runs the RabbitMQ tutorials in `amqp-client/examples` on the in-memory broker and on RabbitMQ, and compares their output.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod proxy;

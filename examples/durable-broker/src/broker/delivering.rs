@@ -1,7 +1,7 @@
 //! Deliveries and their settlements.
 //!
 //! A delivery waits for the sync like every answer. So no client sees a message that a crash could
-//! take back, and a message that comes again after a crash is marked as redelivered.
+//! take back, and a message that is redelivered after a crash is marked as such.
 
 use std::sync::Arc;
 

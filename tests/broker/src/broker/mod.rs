@@ -1,4 +1,4 @@
-//! The broker in memory.
+//! The in-memory broker.
 
 mod access;
 mod builder;
@@ -180,7 +180,7 @@ impl Broker {
     /// `CONNECTION_FORCED`, and clients can connect again at once.
     ///
     /// Durable exchanges and queues stay, with the bindings between them. Classic queues keep only persistent messages;
-    /// quorum queues and streams keep all. Deliveries that were not settled come again. Faults go on.
+    /// quorum queues and streams keep all. Deliveries that were not settled are redelivered. Faults go on.
     pub fn restart(&self) {
         self.shared.restart();
     }

@@ -7,7 +7,7 @@ use amqp_broker::{DeprecatedFeature, Version};
 use lexopt::Arg::{Long, Short, Value};
 use lexopt::{Error, Parser, ValueExt as _};
 
-const HELP: &str = r#"An AMQP 0-9-1 broker in memory, for tests. The first line that it prints is its URL.
+const HELP: &str = r#"An in-memory AMQP 0-9-1 broker for tests. The first line that it prints is its URL.
 
 Usage: amqp-broker [OPTIONS] [ADDRESS]
 

@@ -1,11 +1,11 @@
-//! Where the broker in memory differs from RabbitMQ's own profiles by design.
+//! Where the in-memory broker differs from RabbitMQ's own profiles by design.
 
 use amqp_broker::Version;
 use amqp_conformance::profile::Deviation;
 use amqp_conformance::{Profile, checks};
 
 /// Most of these send what no working client sends, and RabbitMQ answers with a crash or another code than the
-/// specification's. The broker in memory passes them.
+/// specification's. The in-memory broker passes them.
 const PASSES: &[&str] = &[
     "channel.close/open-before-close-ok-ignored",
     "field-table/arguments-of-unknown-type-refused",
@@ -38,7 +38,7 @@ const DIFFERS: Differences = &[(
     "connection.close 502",
 )];
 
-/// The profile of 4.3 is that of a node which permits transient queues. The broker in memory refuses them, as a node
+/// The profile of 4.3 is that of a node which permits transient queues. The in-memory broker refuses them, as a node
 /// with the default settings does.
 const NO_TRANSIENT_QUEUES: Differences =
     &[("queue.declare/transient-answered", "connection.close 541")];

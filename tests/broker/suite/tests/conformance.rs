@@ -1,4 +1,4 @@
-//! In each version, the broker in memory keeps to the profile of that RabbitMQ, but for a few listed differences.
+//! In each version, the in-memory broker keeps to the profile of that RabbitMQ, but for a few listed differences.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 

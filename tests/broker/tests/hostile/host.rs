@@ -1,4 +1,4 @@
-//! The whole broker in memory, flooded by a client over a socket.
+//! The whole in-memory broker, flooded by a client over a socket.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! The broker in memory as a test uses it: faults on demand and direct access, seen by a real client.
+//! The in-memory broker as a test uses it: faults on demand and direct access, seen by a real client.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 

@@ -1,4 +1,4 @@
-//! Clients of other projects work with the broker in memory.
+//! Clients of other projects work with the in-memory broker.
 //!
 //! Each declares the queue "work", publishes "one" and "two" to it with confirms, gets an unroutable mandatory message back,
 //! consumes, requeues the first delivery, acknowledges the others, and closes its connection. Each program checks what it
@@ -40,7 +40,7 @@ fn installed(directory: &str) -> PathBuf {
     Path::new(root).join(directory)
 }
 
-/// Has a client's program work with the broker in memory.
+/// Has a client's program work with the in-memory broker.
 async fn works(client: Command) {
     let broker = Broker::start().await.unwrap();
     run(client, &broker.url()).await;
