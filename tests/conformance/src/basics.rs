@@ -112,7 +112,7 @@ pub(crate) type Defects = RefCell<BTreeMap<&'static str, Defect>>;
 
 /// The basic at which a check failed.
 #[derive(Debug, Clone)]
-pub(crate) struct Stumble {
+pub(crate) struct FailedBasic {
     pub(crate) basic: &'static str,
     /// What came instead of the answer. `None` if the check was cut short because the defect was known.
     pub(crate) found: Option<String>,
@@ -129,8 +129,8 @@ pub(crate) struct Usage {
     /// For each answer, the basic that asked for it last.
     awaited: RefCell<Vec<&'static Basic>>,
     cut_short: Cell<Option<&'static str>>,
-    /// The first stumble that the check has told of, because its failure will not show it.
-    told: OnceCell<Stumble>,
+    /// The first failed basic that the check has reported, because its failure will not show it.
+    told: OnceCell<FailedBasic>,
     /// Connection, channel and tag.
     consumers: RefCell<Vec<(usize, u16, ShortStr<'static>)>>,
 }
@@ -218,7 +218,7 @@ impl Usage {
 
     /// queue.declare-ok has this message count, and the check needs another.
     pub(crate) fn miscounted(&self, count: u32) {
-        self.told.get_or_init(|| Stumble {
+        self.told.get_or_init(|| FailedBasic {
             basic: COUNT,
             found: Some(count.to_string()),
         });
@@ -226,22 +226,22 @@ impl Usage {
 
     /// The check goes on after this failure, and will end with another.
     pub(crate) fn goes_on_after(&self, failure: &Failure) {
-        if let Some(stumble) = self.missed_answer(failure) {
-            self.told.get_or_init(|| stumble);
+        if let Some(failed_basic) = self.missed_answer(failure) {
+            self.told.get_or_init(|| failed_basic);
         }
     }
 
     /// The basic at which the check failed, if it was one.
-    pub(crate) fn stumble(&self, failure: Option<&Failure>) -> Option<Stumble> {
+    pub(crate) fn failed_basic(&self, failure: Option<&Failure>) -> Option<FailedBasic> {
         if let Some(basic) = self.cut_short.get() {
-            return Some(Stumble { basic, found: None });
+            return Some(FailedBasic { basic, found: None });
         }
         let failure = failure?;
         let told = self.told.get().cloned();
         told.or_else(|| self.missed_answer(failure))
     }
 
-    fn missed_answer(&self, failure: &Failure) -> Option<Stumble> {
+    fn missed_answer(&self, failure: &Failure) -> Option<FailedBasic> {
         // The name of a method, then `on channel` or `or`: a failure about the fields of the answer is none of these.
         let (answer, rest) = failure.expected.split_once(' ')?;
         let awaited = self.awaited.borrow();
@@ -253,7 +253,7 @@ impl Usage {
             Some(detail) if detail.starts_with(ELSEWHERE) => SILENCE,
             _ => &failure.found,
         };
-        (rest.starts_with("on channel ") || rest.starts_with("or ")).then(|| Stumble {
+        (rest.starts_with("on channel ") || rest.starts_with("or ")).then(|| FailedBasic {
             basic: basic.check,
             found: Some(found.to_owned()),
         })

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::Run;
 use super::teardown::{Fault, Teardown, TornDown};
-use crate::basics::{BASICS, Stumble, Usage};
+use crate::basics::{BASICS, FailedBasic, Usage};
 use crate::check::Check;
 use crate::context::Context;
 use crate::edition;
@@ -84,7 +84,7 @@ impl Run {
         let failure = outcome.as_ref().err();
         let unannounced =
             !record.trials.tried().is_empty() && failure.is_none_or(|it| it.found != NOT_ANNOUNCED);
-        let failed_basic: Option<Stumble> = record.usage.stumble(failure);
+        let failed_basic: Option<FailedBasic> = record.usage.failed_basic(failure);
         let used: Vec<&str> = record.usage.used_by(case.check.name);
         let careful = match care {
             Care::Never => false,
@@ -183,7 +183,7 @@ pub const PANIC: &str = "panic";
 pub(super) struct Ran {
     pub(super) case: Case,
     pub(super) outcome: Result<(), Failure>,
-    pub(super) failed_basic: Option<Stumble>,
+    pub(super) failed_basic: Option<FailedBasic>,
     /// The basic checks of the methods that it sent.
     pub(super) used: Vec<&'static str>,
     /// It used an extension that the broker does not announce.
