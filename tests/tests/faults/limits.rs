@@ -114,7 +114,11 @@ async fn cancelled_for_its_timeout(vhost: &Vhost) {
     })
     .await;
     // The late ack is valid: the channel stays open, and the node delivers nothing to it.
-    let _ = delivery.ack();
+    assert_eq!(delivery.ack(), Ok(()));
+    // The node would refuse the ack before it answers this.
+    slow.queue_declare(QueueDeclare::new("q").passive())
+        .await
+        .unwrap();
     until("the other message is back", async || {
         let got = other.get("q").await.unwrap();
         got.is_some_and(|got| got.delivery.ack().is_ok())
