@@ -5,6 +5,7 @@ use std::sync::Arc;
 use fastrand::Rng;
 
 use crate::seed::Seed;
+use crate::set_aside::{self, Shares};
 use crate::{channels, client};
 
 #[derive(Clone, Copy)]
@@ -24,6 +25,13 @@ impl Actors {
             "AMQP_WORKLOAD_ACTORS is neither client nor channels"
         );
         kinds
+    }
+
+    pub(crate) fn shares(self) -> Shares {
+        match self {
+            Actors::Channels => set_aside::ON_CHANNELS,
+            Actors::Client => set_aside::ON_CLIENT,
+        }
     }
 
     pub(crate) fn name(self) -> &'static str {

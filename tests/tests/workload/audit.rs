@@ -1,5 +1,6 @@
 //! Looks for the ledger's messages in their queues, without the client under test.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -7,24 +8,28 @@ use std::time::Duration;
 use amqp_codec::{ContentHeader, Method, Table, basic, frame, table};
 use amqp_tests::RawClient;
 use amqp_tests::wire::Event;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::ledger::{Id, Ledger};
-use crate::queues::{Kind, Queue};
+use crate::queues::{DEAD_LETTERS, Feature, Kind};
 use crate::verdict::{PATIENCE, Verdict};
 
 pub(crate) async fn run(address: SocketAddr, vhost: &str, ledger: &Ledger, verdict: &Verdict) {
-    for (queue, mut owed) in ledger.owed() {
-        let search = async {
-            while !search(address, vhost, &queue, &mut owed).await {
+    for (queue, owed) in ledger.owed() {
+        let owed = RefCell::new(owed);
+        let search_in = async |name: &str, kind| {
+            while !search(consume(address, vhost, name, kind).await, &owed).await {
                 sleep(Duration::from_millis(200)).await;
             }
         };
-        if timeout(PATIENCE, search).await.is_err() {
-            return verdict.fault(
-                0,
-                format!("{} lacks the confirmed messages {owed:?}", queue.name),
-            );
+        let has_dead_letters = matches!(queue.feature, Feature::DeliveryLimit(_));
+        tokio::select! {
+            () = search_in(&queue.name, queue.kind) => {}
+            () = search_in(DEAD_LETTERS, Kind::Classic), if has_dead_letters => {}
+            () = sleep(PATIENCE) => {
+                let (name, owed) = (&queue.name, owed.borrow());
+                return verdict.loss(format!("{name} lacks the confirmed messages {owed:?}"));
+            }
         }
     }
 }
@@ -32,9 +37,8 @@ pub(crate) async fn run(address: SocketAddr, vhost: &str, ledger: &Ledger, verdi
 /// Reads until nothing is owed. An empty queue would prove nothing, because the messages of a
 /// closed channel return to it a moment later. Returns false if the broker ends the consumer, as
 /// a stream does while it recovers from an outage.
-async fn search(address: SocketAddr, vhost: &str, queue: &Queue, owed: &mut BTreeSet<Id>) -> bool {
-    let mut raw = consume(address, vhost, &queue.name, queue.kind).await;
-    while !owed.is_empty() {
+async fn search(mut raw: RawClient, owed: &RefCell<BTreeSet<Id>>) -> bool {
+    while !owed.borrow().is_empty() {
         let Event::Frame(frame) = raw.next_on(1).await else {
             return false;
         };
@@ -44,7 +48,8 @@ async fn search(address: SocketAddr, vhost: &str, queue: &Queue, owed: &mut BTre
                 let header = ContentHeader::decode(&frame.payload).unwrap();
                 // The messages of a control have no id.
                 if let Some(id) = header.properties.message_id {
-                    owed.remove(&id.to_string_lossy().parse().unwrap());
+                    owed.borrow_mut()
+                        .remove(&id.to_string_lossy().parse().unwrap());
                 }
             }
             _ => {}

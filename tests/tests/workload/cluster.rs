@@ -25,7 +25,7 @@ use crate::outage::{Node, Outage, Phase, Trouble};
 use crate::seed::{self, Seed};
 use crate::summary::Summary;
 use crate::verdict::Finding;
-use crate::{client, node};
+use crate::{client, node, set_aside};
 use pauses::Pauses;
 use steady::Role;
 use troubles::Gates;
@@ -44,7 +44,7 @@ pub(crate) async fn run(version: Version, duration: Duration, chosen: Option<u64
     let cluster = node::start_cluster(version).await;
     let end = Instant::now() + duration;
     let shortest_outage = (duration / 40).min(Duration::from_secs(15));
-    let (mut summary, pauses) = (Summary::default(), Pauses::default());
+    let (mut summary, pauses) = (Summary::new(set_aside::ON_CLUSTER), Pauses::default());
     for next in fastrand::u64(..100_000_000) * TROUBLES.len() as u64.. {
         let number = chosen.unwrap_or(next);
         let seeds = round(&cluster, number, shortest_outage, &pauses).await;

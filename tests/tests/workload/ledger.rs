@@ -7,7 +7,7 @@ use amqp_client::proto::Delivery;
 use amqp_client::{Error, Message, Outcome};
 use bytes::Bytes;
 
-use crate::queues::{Kind, Queue};
+use crate::queues::{Kind, Queue, Usage};
 use crate::verdict::ensure;
 
 pub(crate) const LARGEST_BODY: usize = 4 << 20;
@@ -23,6 +23,8 @@ struct State {
     messages: Vec<Entry>,
     /// In each of these queues, the messages below this id may be lost.
     excused: BTreeMap<Queue, Id>,
+    leaving: BTreeSet<Id>,
+    read_without_acks: BTreeSet<String>,
     delivered: usize,
 }
 
@@ -107,6 +109,27 @@ impl Ledger {
         let next = state.messages.len();
         let below = state.excused.entry(queue.clone()).or_default();
         *below = next.max(*below);
+    }
+
+    /// A commit or a retry can take the message from its queue before the program learns of it.
+    pub(crate) fn may_be_leaving(&self, id: Id) {
+        self.state().leaving.insert(id);
+    }
+
+    pub(crate) fn read_without_acks(&self, queue: String) {
+        self.state().read_without_acks.insert(queue);
+    }
+
+    /// The actors were stopped in the middle of their calls. Excuses what those may have removed.
+    pub(crate) fn interrupt(&self) {
+        for (queue, _) in self.owed() {
+            let lacks_acks = self.state().read_without_acks.contains(&queue.name);
+            if lacks_acks || queue.usage == Usage::Disposable {
+                self.excuse(&queue);
+            }
+        }
+        let leaving = std::mem::take(&mut self.state().leaving);
+        leaving.into_iter().for_each(|id| self.remove(id));
     }
 
     /// The messages that the queues must still have.

@@ -17,6 +17,7 @@ mod operator;
 mod outage;
 mod queues;
 mod seed;
+mod set_aside;
 mod summary;
 mod verdict;
 
@@ -67,7 +68,7 @@ async fn run(version: Version) {
     for &actors in &kinds {
         // The kinds share the time, so what one overruns is taken from the next.
         end += duration.div_f64(kinds.len() as f64);
-        let mut summary = Summary::default();
+        let mut summary = Summary::new(actors.shares());
         while Instant::now() < end || summary.needs_more_seeds() {
             let number = chosen.unwrap_or_else(|| fastrand::u64(..1_000_000_000));
             let seed = seed::run(&broker, number, |seed, rng| actors.run(seed, rng)).await;

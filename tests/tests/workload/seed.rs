@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use amqp_client::{ConnectOptions, Connection};
-use amqp_tests::proxy::{Faults, Plan};
+use amqp_tests::proxy::{Ending, Faults, Plan};
 use amqp_tests::{Broker, Proxy, Version};
 use fastrand::Rng;
 
@@ -14,9 +14,9 @@ use crate::audit;
 use crate::frames::Frames;
 use crate::ledger::Ledger;
 use crate::operator::Operator;
-use crate::outage::Outage;
+use crate::outage::{Outage, Phase};
 use crate::queues::Queues;
-use crate::verdict::{PATIENCE, Verdict};
+use crate::verdict::{Finding, PATIENCE, Verdict};
 
 /// What the actors share.
 pub(crate) struct Seed {
@@ -45,6 +45,29 @@ impl Seed {
     /// The Erlang expression that deletes its virtual host.
     pub(crate) fn deletion(&self) -> String {
         format!(r#"rabbit_vhost:delete(<<"{}">>, <<"guest">>)"#, self.vhost)
+    }
+
+    /// Takes the connections away from the actors, so that the queues get their messages back.
+    async fn interrupt(&self) {
+        self.proxy.refuse(true).await;
+        for link in self.proxy.links() {
+            link.cut(Ending::Close);
+            link.ended().await;
+        }
+        if let Some(outage) = &self.verdict.outage {
+            outage.reached(Phase::Over).await;
+        }
+        self.ledger.interrupt();
+    }
+
+    async fn audit(&self) {
+        Box::pin(audit::run(
+            self.address,
+            &self.vhost,
+            &self.ledger,
+            &self.verdict,
+        ))
+        .await;
     }
 }
 
@@ -105,12 +128,16 @@ pub(crate) async fn play(
     });
     let play = async {
         actors(seed.clone(), rng).await;
-        audit::run(broker.address(), &vhost.name, &seed.ledger, &seed.verdict).await;
+        seed.audit().await;
     };
     tokio::select! {
         biased;
         () = seed.verdict.found() => {}
         () = play => {}
+    }
+    if let Some(Finding::SetAside(_)) = seed.verdict.finding() {
+        seed.interrupt().await;
+        seed.audit().await;
     }
     seed
 }

@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::atomic::Ordering;
 
 use crate::seed::Seed;
+use crate::set_aside::{Reason, Shares};
 use crate::verdict::Finding;
 
 /// A slow machine gets more time, until it has done enough or has run this many seeds.
@@ -20,11 +21,21 @@ pub(crate) struct Summary {
     steps: usize,
     confirmed: usize,
     delivered: usize,
-    apart: BTreeMap<&'static str, usize>,
+    shares: Shares,
+    set_aside: BTreeMap<Reason, usize>,
+    /// The messages that the audit has found in those seeds.
+    audited: usize,
     faults: Vec<String>,
 }
 
 impl Summary {
+    pub(crate) fn new(shares: Shares) -> Self {
+        Summary {
+            shares,
+            ..Summary::default()
+        }
+    }
+
     /// `variables` are those that a repetition of the seed needs besides its number.
     pub(crate) fn add(&mut self, variables: &str, seed: &Seed) {
         self.seeds += 1;
@@ -35,7 +46,10 @@ impl Summary {
                 self.confirmed += seed.ledger.confirmed();
                 self.delivered += seed.ledger.delivered();
             }
-            Some(Finding::Apart(reason)) => *self.apart.entry(reason).or_default() += 1,
+            Some(Finding::SetAside(reason)) => {
+                *self.set_aside.entry(reason).or_default() += 1;
+                self.audited += seed.ledger.owed().values().flatten().count();
+            }
             Some(Finding::Fault { channel, text }) => {
                 let fault = format!("{variables}AMQP_WORKLOAD_SEED={}: {text}", seed.number);
                 if self.faults.len() < FAULTS_WITH_FRAMES {
@@ -49,12 +63,14 @@ impl Summary {
     pub(crate) fn needs_more_seeds(&self) -> bool {
         self.faults.is_empty()
             && self.seeds < SEEDS_IN_OVERTIME
-            && (self.did_little() || self.is_mostly_apart())
+            && (self.did_little() || self.too_frequent().is_some())
     }
 
     pub(crate) fn check(&self) {
         assert!(self.faults.is_empty(), "{}", self.faults.join("\n"));
-        assert!(!self.is_mostly_apart(), "too many seeds are counted apart");
+        if let Some(reason) = self.too_frequent() {
+            panic!("too many seeds are set aside: {reason}");
+        }
         assert!(!self.did_little(), "the workload did almost nothing");
     }
 
@@ -62,8 +78,9 @@ impl Summary {
         self.passed < 2 || self.steps < 500 || self.confirmed < 200 || self.delivered < 100
     }
 
-    fn is_mostly_apart(&self) -> bool {
-        self.passed * 4 < self.seeds
+    fn too_frequent(&self) -> Option<Reason> {
+        let mut reasons = self.set_aside.keys().copied();
+        reasons.find(|reason| self.set_aside[reason] > reason.limit(self.shares, self.seeds))
     }
 }
 
@@ -79,9 +96,38 @@ impl fmt::Display for Summary {
             self.confirmed,
             self.delivered
         )?;
-        for (reason, seeds) in &self.apart {
-            write!(f, "\n  {seeds} counted apart: {reason}")?;
+        for (reason, seeds) in &self.set_aside {
+            let limit = reason.limit(self.shares, self.seeds);
+            write!(f, "\n  {seeds} set aside, of at most {limit}: {reason}")?;
+        }
+        if !self.set_aside.is_empty() {
+            write!(
+                f,
+                "\n  their queues still had all {} messages that they owed",
+                self.audited
+            )?;
         }
         Ok(())
+    }
+}
+
+#[test]
+fn each_reason_is_bounded_near_its_share() {
+    use crate::set_aside::{ON_CHANNELS, ON_CLIENT};
+
+    for (shares, reason, seeds, most) in [
+        (ON_CHANNELS, Reason::InternalError, 300, 59),
+        (ON_CHANNELS, Reason::PauseTooShort, 300, 0),
+        (ON_CLIENT, Reason::PauseTooShort, 5, 1),
+        (ON_CLIENT, Reason::PauseTooShort, 300, 4),
+    ] {
+        let mut summary = Summary {
+            seeds,
+            ..Summary::new(shares)
+        };
+        summary.set_aside.insert(reason, most);
+        assert_eq!(summary.too_frequent(), None);
+        summary.set_aside.insert(reason, most + 1);
+        assert_eq!(summary.too_frequent(), Some(reason));
     }
 }

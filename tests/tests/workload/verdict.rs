@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::outage::{Outage, Phase};
+use crate::set_aside::Reason;
 
 /// What takes longer than this hangs.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
@@ -18,8 +19,8 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) enum Finding {
     /// The client is to blame. The channel is 0 if the fault belongs to none.
     Fault { channel: u16, text: String },
-    /// No client could have done better.
-    Apart(&'static str),
+    /// The seed cannot go on, so it is checked only for lost messages.
+    SetAside(Reason),
 }
 
 /// Keeps the first finding of a seed, because later ones are mostly its consequences.
@@ -78,8 +79,19 @@ impl Verdict {
         self.record(Finding::Fault { channel, text });
     }
 
-    pub(crate) fn apart(&self, reason: &'static str) {
-        self.record(Finding::Apart(reason));
+    pub(crate) fn set_aside(&self, reason: Reason) {
+        self.record(Finding::SetAside(reason));
+    }
+
+    /// A loss outranks the reason for which the seed was set aside.
+    pub(crate) fn loss(&self, text: String) {
+        let text = match self.finding() {
+            None => text,
+            Some(Finding::SetAside(reason)) => format!("{reason}, and {text}"),
+            Some(Finding::Fault { .. }) => return,
+        };
+        self.first
+            .send_replace(Some(Finding::Fault { channel: 0, text }));
     }
 
     fn record(&self, finding: Finding) {
@@ -100,15 +112,15 @@ impl Verdict {
             // `Client` asks whether a queue that was declared without a type is a stream.
             ReplyCode::PRECONDITION_FAILED if has("arg 'x-stream-offset'") && has("-classic-") => {}
             ReplyCode::INTERNAL_ERROR if has("cluster_not_formed") && self.outage_has_begun() => {
-                self.apart("RabbitMQ cannot start a quorum queue that was new in an outage");
+                self.set_aside(Reason::QueueNotFormed);
             }
             // The node leaves, or a queue is unavailable. The client must get over both.
             ReplyCode::CONNECTION_FORCED
             | ReplyCode::INTERNAL_ERROR
             | ReplyCode::RESOURCE_ERROR
                 if self.outage_has_begun() => {}
-            ReplyCode::INTERNAL_ERROR => self.apart("RabbitMQ has crashed (541)"),
-            ReplyCode::RESOURCE_ERROR => self.apart("RabbitMQ has crashed (506)"),
+            ReplyCode::INTERNAL_ERROR => self.set_aside(Reason::InternalError),
+            ReplyCode::RESOURCE_ERROR => self.set_aside(Reason::ResourceError),
             _ => self.fault(channel, format!("the broker blames the client: {text}")),
         }
     }

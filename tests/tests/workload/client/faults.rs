@@ -13,8 +13,9 @@ use super::program::Program;
 use super::service::until;
 use crate::ledger::Id;
 use crate::queues::{Kind, Queue, Usage};
+use crate::set_aside::Reason;
 
-/// The time that the broker gets to cancel. If it is too short, a good seed is counted apart.
+/// The time that the broker gets to cancel. If it is too short, a good seed is set aside.
 const CANCEL: Duration = Duration::from_secs(1);
 
 /// Many seeds have no fault, so that nothing is excused in them.
@@ -98,9 +99,6 @@ async fn expect_cancels(program: &Program, consumers: &[ReaderId]) {
         readers.all(|reader| reader.is_cancelled_by_broker || history.is_cut(reader))
     };
     if timeout(CANCEL, until(have_ended)).await.is_err() {
-        program
-            .seed
-            .verdict
-            .apart("RabbitMQ has not cancelled a consumer of a deleted queue");
+        program.seed.verdict.set_aside(Reason::ConsumerNotCancelled);
     }
 }

@@ -14,6 +14,7 @@ use amqp_tests::Version;
 use crate::ledger::{Id, Ledger};
 use crate::queues::{Kind, Queue};
 use crate::seed::Seed;
+use crate::set_aside::Reason;
 use crate::verdict;
 
 /// An index into [`History::readers`].
@@ -175,14 +176,13 @@ impl History {
         self.verdict.outage.is_some() && queue.kind == Kind::Classic && is_late
     }
 
-    /// Counts the seed apart if the close of one of these readers may have overtaken a settlement,
+    /// Sets the seed aside if the close of one of these readers may have overtaken a settlement,
     /// although the client has paused. No method lets a client wait for such a settlement.
     pub(super) fn allow_for_slow_queue(&self, holders: &[ReaderId]) {
         let has_paused =
             |id: &ReaderId| self.readers[*id].settlements == Settlements::LateWithPause;
         if holders.iter().any(has_paused) {
-            self.verdict
-                .apart("a quorum queue has missed a settlement before a close");
+            self.verdict.set_aside(Reason::PauseTooShort);
         }
     }
 

@@ -19,6 +19,7 @@ use super::{getting, publishing, subscribing, transactions, working};
 use crate::ledger::Id;
 use crate::outage::{Outage, Phase, SILENCE, Trouble};
 use crate::queues::{Kind, Queue};
+use crate::set_aside::Reason;
 use crate::verdict::{PATIENCE, ensure};
 
 /// After this time without a delivery, a reader settles what it holds.
@@ -126,8 +127,8 @@ impl Service {
             && loses_node
             && history.awaits_cancelled_consumers(&self.queue)
         {
-            seed.verdict
-                .apart("a cancelled consumer of a lost node keeps its messages");
+            seed.ledger.excuse(&self.queue);
+            seed.verdict.set_aside(Reason::KeptByLostNode);
         }
         history.hang(&self.queue)
     }
@@ -215,7 +216,10 @@ impl Service {
     pub(super) fn receive(&self, delivery: &proto::Delivery) -> Result<Id, Error> {
         self.step();
         *self.heard.lock().unwrap() = Instant::now();
-        self.program.seed.ledger.deliver(&self.queue, delivery)
+        let ledger = &self.program.seed.ledger;
+        let id = ledger.deliver(&self.queue, delivery)?;
+        ledger.may_be_leaving(id);
+        Ok(id)
     }
 
     pub(super) fn settle(

@@ -162,6 +162,9 @@ impl Wire {
     }
 
     fn add_reader(&mut self, history: &mut History, channel: u16, consume: &basic::Consume<'_>) {
+        if consume.no_ack {
+            history.ledger.read_without_acks(consume.queue.to_string());
+        }
         let subscription = consume.arguments.get_str(SUBSCRIPTION);
         let readers = &mut self.channels.entry(channel).or_default().readers;
         readers.insert(consume.consumer_tag.to_string(), history.readers.len());
