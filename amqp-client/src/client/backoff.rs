@@ -10,7 +10,8 @@ use crate::config::NEVER;
 /// The lowest values of `first` and `longest`. Shorter delays would flood a broker that is down.
 const FLOOR: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(100));
 
-/// A connection or consumer that has lived for this long was a success, however long the delays may grow.
+/// A broker can accept a connection or consumer, and drop it at once. One that has lived for this
+/// long was a success, however long the delays may grow.
 const LASTING: Duration = Duration::from_secs(10);
 
 /// Exponential backoff with full jitter: each delay is random, between zero and `span`. The span doubles with each

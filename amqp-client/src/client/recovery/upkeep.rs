@@ -12,7 +12,7 @@ use crate::client::broker_errors::{Verdict, missed_exchanges};
 use crate::client::event::ClientEvent;
 use crate::client::expiry::SHORT_QUEUE;
 use crate::client::parts::Parts;
-use crate::client::session::links::{Phase, Session, Side};
+use crate::client::session::links::{Session, Side, SideState};
 use crate::client::session::pool::Pool;
 use crate::client::topology::key::Key;
 use crate::config::ConnectOptions;
@@ -20,11 +20,11 @@ use crate::driver::Event;
 use crate::error::Closed;
 use crate::error::reason::{Denial, Reason};
 
-/// The time between two looks for what nobody uses any more. What is used now and then is not opened each time.
-const TIDY: Duration = Duration::from_secs(10);
+/// How often unused channels and connections are closed. What is used now and then stays open.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long the publishes on a stalled connection wait for their confirms before they are sent
-/// again. If the time is too short, that costs duplicates.
+/// On a stalled connection, the broker's confirms are stuck behind deliveries. Publishes wait this
+/// long for them, and are then sent again. If the time is too short, that costs duplicates.
 const LAST_CONFIRMS: Duration = Duration::from_secs(1);
 
 /// Looks after a connection until it ends. `expires` is when its secret does.
@@ -101,8 +101,8 @@ pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires:
     };
     let tidy = async {
         loop {
-            sleep(TIDY).await;
-            pool.trim(TIDY);
+            sleep(IDLE_CHECK_INTERVAL).await;
+            pool.trim(IDLE_CHECK_INTERVAL);
             pool.discard_silent_channels();
             parts.connections.quarantine.forget_old();
         }
@@ -163,7 +163,7 @@ pub(super) async fn keep_second(
             backoff.reset_if_lasted(began.elapsed());
             sleep(backoff.next()).await;
         }
-        session.second.set(Phase::Unused);
+        session.second.set(SideState::Unused);
     }
 }
 
@@ -182,9 +182,9 @@ pub(super) async fn keep_spare(
             open(parts, session, &session.spare, connect, backoff.next()).await
         {
             let unused = async {
-                sleep(TIDY).await;
+                sleep(IDLE_CHECK_INTERVAL).await;
                 while pool.is_in_use() {
-                    sleep(TIDY).await;
+                    sleep(IDLE_CHECK_INTERVAL).await;
                 }
                 let _ = pool.connection.close().await;
             };
@@ -197,7 +197,7 @@ pub(super) async fn keep_spare(
             backoff.reset();
             sleep(backoff.next()).await;
         }
-        session.spare.set(Phase::Unused);
+        session.spare.set(SideState::Unused);
     }
 }
 
@@ -218,11 +218,11 @@ async fn open(
     match attempt {
         Ok(link) => {
             let pool = connections.new_pool(link.connection);
-            side.set(Phase::Open(pool.clone()));
+            side.set(SideState::Open(pool.clone()));
             Some((pool, link.expires))
         }
         Err(error) => {
-            side.set(Phase::Failed);
+            side.set(SideState::Failed);
             options.report(ClientEvent::AttemptFailed { error, retry_in });
             sleep(retry_in).await;
             None

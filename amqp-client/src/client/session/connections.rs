@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::lazy::runtime_ended;
 use super::links::Session;
 use super::mistakes::{is_late_refusal, is_mistake};
-use super::pool::{ChannelBudget, Pool};
+use super::pool::{ChannelBudget, FAULT_REPORT_TIME, Pool};
 use super::quarantine::{Quarantine, Reading, Suspect};
 use super::watched::Watched;
 use crate::api::Connection;
@@ -23,13 +23,9 @@ use crate::client::options::ClientOptions;
 use crate::driver::discards::Discards;
 use crate::error::{CloseCause, Closed, Error, UsageError};
 
-/// How long a caller that can do without the second connection waits for it. Only its deadline would end an attempt
-/// that hangs, and that is longer than the caller's.
+/// A busy broker or its proxy can leave a handshake unanswered beyond the deadline of a call. A
+/// caller that can do without the second connection waits only this long for it.
 const SECOND_WAIT: Duration = Duration::from_secs(5);
-
-/// How long `Health` reports a protocol violation. A new connection proves nothing, because the message that has ended
-/// the last one is usually delivered again.
-const VIOLATION_REPORT_TIME: Duration = Duration::from_secs(10);
 
 /// Decides which connection a call uses.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -140,9 +136,11 @@ impl Connections {
         }
     }
 
+    /// A new connection proves nothing, because the message that has ended the last one is usually
+    /// redelivered.
     pub(in crate::client) fn recent_violation(&self) -> Option<Arc<Closed>> {
         let (at, closed) = self.violation.lock().clone()?;
-        (at.elapsed() < VIOLATION_REPORT_TIME).then_some(closed)
+        (at.elapsed() < FAULT_REPORT_TIME).then_some(closed)
     }
 
     /// Returns the last failure if waiting cannot change it.

@@ -28,10 +28,10 @@ pub(in crate::client) struct Session {
 
 /// A connection that is opened when somebody wants it.
 #[derive(Default)]
-pub(in crate::client) struct Side(Watched<Phase>);
+pub(in crate::client) struct Side(Watched<SideState>);
 
 #[derive(Clone, Default)]
-pub(in crate::client) enum Phase {
+pub(in crate::client) enum SideState {
     #[default]
     Unused,
     /// With the time at which the first caller asked.
@@ -74,9 +74,9 @@ impl Session {
 
     /// Opens no more connections. Returns the second and the spare one.
     pub(in crate::client) fn end(&self) -> [Option<Connection>; 2] {
-        [&self.second, &self.spare].map(|side| match side.0.replace(Phase::Ended) {
-            Phase::Open(pool) => Some(pool.connection.clone()).filter(Connection::is_open),
-            Phase::Unused | Phase::Wanted(_) | Phase::Failed | Phase::Ended => None,
+        [&self.second, &self.spare].map(|side| match side.0.replace(SideState::Ended) {
+            SideState::Open(pool) => Some(pool.connection.clone()).filter(Connection::is_open),
+            SideState::Unused | SideState::Wanted(_) | SideState::Failed | SideState::Ended => None,
         })
     }
 }
@@ -85,14 +85,14 @@ impl Side {
     #[inline]
     pub(in crate::client) fn pool(&self) -> Option<Arc<Pool>> {
         match &*self.0.borrow() {
-            Phase::Open(pool) => Some(pool.clone()),
-            Phase::Unused | Phase::Wanted(_) | Phase::Failed | Phase::Ended => None,
+            SideState::Open(pool) => Some(pool.clone()),
+            SideState::Unused | SideState::Wanted(_) | SideState::Failed | SideState::Ended => None,
         }
     }
 
     /// Opens the connection if necessary. Returns `None` if that fails, or if the session ends.
     pub(in crate::client) async fn get(&self) -> Option<Arc<Pool>> {
-        self.wait(|phase| matches!(phase, Phase::Failed | Phase::Ended))
+        self.wait(|state| matches!(state, SideState::Failed | SideState::Ended))
             .await
     }
 
@@ -100,41 +100,48 @@ impl Side {
     /// publishes of a queue would otherwise wait for it one after the other.
     pub(super) async fn get_within(&self, limit: Duration) -> Option<Arc<Pool>> {
         let since: Instant = match *self.0.borrow() {
-            Phase::Wanted(since) => since,
-            Phase::Unused | Phase::Open(_) | Phase::Failed | Phase::Ended => Instant::now(),
+            SideState::Wanted(since) => since,
+            SideState::Unused | SideState::Open(_) | SideState::Failed | SideState::Ended => {
+                Instant::now()
+            }
         };
         timeout_at(since + limit, self.get()).await.ok().flatten()
     }
 
     /// Like [`get`](Self::get), but waits through failed attempts.
     pub(super) async fn insist(&self) -> Option<Arc<Pool>> {
-        self.wait(|phase| matches!(phase, Phase::Ended)).await
+        self.wait(|state| matches!(state, SideState::Ended)).await
     }
 
-    async fn wait(&self, gives_up: fn(&Phase) -> bool) -> Option<Arc<Pool>> {
+    async fn wait(&self, gives_up: fn(&SideState) -> bool) -> Option<Arc<Pool>> {
         loop {
             self.0.replace_if(
-                |phase| matches!(phase, Phase::Unused),
-                Phase::Wanted(Instant::now()),
+                |state| matches!(state, SideState::Unused),
+                SideState::Wanted(Instant::now()),
             );
             let changed = self.0.changed();
-            let phase: Phase = self.0.borrow().clone();
-            match phase {
-                Phase::Open(pool) if pool.connection.is_open() => return Some(pool),
-                phase if gives_up(&phase) => return None,
-                Phase::Unused => continue,
-                Phase::Open(_) | Phase::Wanted(_) | Phase::Failed | Phase::Ended => {}
+            let state: SideState = self.0.borrow().clone();
+            match state {
+                SideState::Open(pool) if pool.connection.is_open() => return Some(pool),
+                state if gives_up(&state) => return None,
+                SideState::Unused => continue,
+                SideState::Open(_)
+                | SideState::Wanted(_)
+                | SideState::Failed
+                | SideState::Ended => {}
             }
             changed.await;
         }
     }
 
     pub(in crate::client) async fn wanted(&self) {
-        self.0.wait_for(|it| matches!(it, Phase::Wanted(_))).await;
+        self.0
+            .wait_for(|state| matches!(state, SideState::Wanted(_)))
+            .await;
     }
 
-    pub(in crate::client) fn set(&self, phase: Phase) {
+    pub(in crate::client) fn set(&self, state: SideState) {
         self.0
-            .replace_if(|phase| !matches!(phase, Phase::Ended), phase);
+            .replace_if(|state| !matches!(state, SideState::Ended), state);
     }
 }

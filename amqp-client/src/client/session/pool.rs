@@ -25,8 +25,8 @@ use self::gets::GetChannels;
 pub(in crate::client) use self::gets::{GetCall, GetChannel};
 use self::lease::IdleChannels;
 pub(in crate::client) use self::lease::{Lease, StreamId};
-pub(in crate::client) use self::publishing::PublishChannel;
 use self::publishing::Registry;
+pub(in crate::client) use self::publishing::{FAULT_REPORT_TIME, PublishChannel};
 use self::shared::SharedChannels;
 use super::lazy::Opening;
 use super::low_disk::LowDisk;
@@ -37,8 +37,8 @@ use crate::error::{Error, UsageError};
 /// number on, it reuses the channel of another exchange before it opens a new one.
 const SOFT_CHANNEL_LIMIT: usize = 64;
 
-/// A retired channel may wait long for its confirms. After this time, a waiting caller retires
-/// another one.
+/// A slow queue can withhold the confirms that a retired channel needs in order to close. After
+/// this time, a waiting caller retires another one.
 const RETIRE_NEXT: Duration = Duration::from_millis(100);
 
 pub(in crate::client) struct Pool {

@@ -19,10 +19,11 @@ use crate::error::{Closed, Error, ErrorKind};
 const BOUND: usize = 16_384;
 
 /// Only an attempt can clear a suspect, so one that nobody has tried for this long is forgotten.
-const MEMORY: Duration = Duration::from_secs(600);
+const FORGET_AFTER: Duration = Duration::from_secs(600);
 
-/// Queues often fail together, and the broker names only the first. A call that was unanswered for this long is next.
-const HANGING: Duration = Duration::from_secs(2);
+/// A call for a queue on a lost node gets no answer for a long time, and no method tells that.
+/// After this time, the call counts as hanging.
+pub(in crate::client) const HANGING: Duration = Duration::from_secs(2);
 
 /// A method, and the local name of the queue that it reads.
 pub(in crate::client) type Reading = (MethodId, ShortStr<'static>);
@@ -127,6 +128,7 @@ impl Quarantine {
     /// Looks among the unanswered readings for the reason why the main connection has ended.
     pub(in crate::client) fn find_suspects(&self, closed: &Closed) {
         self.entries.lock().retain(|Suspect(method, _), entry| {
+            // Queues often fail together, and the broker names only the first. A hanging call is next.
             let queue = (entry.queue.as_ref()).filter(|_| entry.tried_at.elapsed() < HANGING);
             entry.is_suspect = entry.is_suspect || may_have_caused(closed, *method, queue);
             entry.is_suspect
@@ -135,7 +137,7 @@ impl Quarantine {
 
     pub(in crate::client) fn forget_old(&self) {
         let mut entries = self.entries.lock();
-        entries.retain(|_, entry| entry.tried_at.elapsed() < MEMORY);
+        entries.retain(|_, entry| entry.tried_at.elapsed() < FORGET_AFTER);
         self.look_for_messages(&entries);
     }
 
@@ -180,7 +182,7 @@ mod tests {
         let kept = [0, BOUND - 1, BOUND].map(|number| quarantine.contains(&message(number)));
         assert_eq!(kept, [false, true, true]);
         assert!(quarantine.has_messages());
-        tokio::time::advance(MEMORY).await;
+        tokio::time::advance(FORGET_AFTER).await;
         quarantine.forget_old();
         assert!(!quarantine.has_messages());
     }

@@ -32,7 +32,7 @@ pub(super) struct Job {
     pub(super) within: Duration,
 }
 
-pub(super) enum Ending {
+pub(super) enum JobEnding {
     /// Has the name of the queue, if the job has declared one.
     Done(Option<ShortStr<'static>>),
     Failed(Error),
@@ -65,30 +65,33 @@ impl Job {
         &self,
         session: &Session,
         channel: Option<Channel>,
-    ) -> (Ending, Option<Channel>) {
+    ) -> (JobEnding, Option<Channel>) {
         let main = &session.main;
         let run = async {
             let pool = match self.on_spare {
-                true => session.spare.get().await.ok_or(Ending::NoSpare)?,
+                true => session.spare.get().await.ok_or(JobEnding::NoSpare)?,
                 false => main.clone(),
             };
             let channel = match channel {
                 Some(channel) => channel,
-                None => pool.channel().await.map_err(Ending::NoChannel)?,
+                None => pool.channel().await.map_err(JobEnding::NoChannel)?,
             };
             let operation = Operation::Reply(self.action.method(&self.last.key()));
             let late = |_| Err(Error::timeout(operation, self.within));
             let sent = timeout(self.within, self.send(&channel)).await;
-            Ok((sent.unwrap_or_else(late).map_err(Ending::Failed)?, channel))
+            Ok((
+                sent.unwrap_or_else(late).map_err(JobEnding::Failed)?,
+                channel,
+            ))
         };
         let result = tokio::select! {
             biased;
             result = run => result,
-            _ = main.connection.closed() => Err(Ending::Interrupted),
+            _ = main.connection.closed() => Err(JobEnding::Interrupted),
         };
         match result {
-            Ok((name, channel)) => (Ending::Done(name), (!self.on_spare).then_some(channel)),
-            Err(_) if !main.connection.is_open() => (Ending::Interrupted, None),
+            Ok((name, channel)) => (JobEnding::Done(name), (!self.on_spare).then_some(channel)),
+            Err(_) if !main.connection.is_open() => (JobEnding::Interrupted, None),
             Err(ending) => (ending, None),
         }
     }

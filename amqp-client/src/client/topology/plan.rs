@@ -73,7 +73,7 @@ pub(super) struct Plan {
 /// The part of the plan that ends with the connection.
 #[derive(Default)]
 struct Link {
-    phase: Phase,
+    state: LinkState,
     order: Order,
     /// The steps that may start.
     ready: BTreeSet<Id>,
@@ -86,7 +86,7 @@ struct Link {
 }
 
 #[derive(Default, Clone, Copy, PartialEq, Eq)]
-enum Phase {
+enum LinkState {
     #[default]
     Disconnected,
     /// Only the first attempts run.
@@ -224,7 +224,7 @@ impl Plan {
                 ..Step::new(key, item, action)
             };
             self.steps.insert(id, step);
-            if self.link.phase == Phase::Open {
+            if self.link.state == LinkState::Open {
                 self.line_up(id);
             }
         }
@@ -241,7 +241,7 @@ impl Plan {
 
     /// Ends the calls that have waited too long for a connection.
     pub(super) fn end_overdue_calls(&mut self, now: Instant) {
-        if self.link.phase == Phase::Open || self.next_overdue.is_none_or(|at| at > now) {
+        if self.link.state == LinkState::Open || self.next_overdue.is_none_or(|at| at > now) {
             return;
         }
         let overdue = self.calls.iter().filter(|(_, call)| call.until <= now);
@@ -257,7 +257,7 @@ impl Plan {
 
     /// Begins to restore the record on a new connection.
     pub(super) fn connected(&mut self, now: Instant) {
-        self.link.phase = Phase::Restoring;
+        self.link.state = LinkState::Restoring;
         self.link.restoration = Some(Restoration {
             answered_at: now,
             unread: self.readers.keys().cloned().collect(),
@@ -283,7 +283,7 @@ impl Plan {
     /// Lets the steps of calls start.
     pub(super) fn admit_calls(&mut self, now: Instant) {
         self.end_overdue_calls(now);
-        self.link.phase = Phase::Open;
+        self.link.state = LinkState::Open;
         let waiting = self.steps.range(FIRST_CALL..).map(|(id, _)| *id);
         for id in waiting.collect::<Vec<_>>() {
             self.line_up(id);
@@ -306,7 +306,7 @@ impl Plan {
 
     /// The items that the broker may lack. Until calls are admitted, only those that have failed.
     pub(super) fn not_restored(&self) -> Vec<Arc<Item>> {
-        let is_open = self.link.phase == Phase::Open;
+        let is_open = self.link.state == LinkState::Open;
         let keys = self
             .repairs
             .iter()
@@ -340,10 +340,10 @@ impl Plan {
         let Some(node) = self.record.get(key) else {
             return;
         };
-        let next_id = match self.link.phase {
-            Phase::Disconnected => return,
-            Phase::Restoring => &mut self.next_early_id,
-            Phase::Open => &mut self.next_id,
+        let next_id = match self.link.state {
+            LinkState::Disconnected => return,
+            LinkState::Restoring => &mut self.next_early_id,
+            LinkState::Open => &mut self.next_id,
         };
         // An item in quarantine keeps to its delay.
         let is_waiting = self.repairs.get(key).is_some_and(|it| it.is_waiting());

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::description::{Item, QueueFacts, Topology};
-use super::job::Ending;
+use super::job::JobEnding;
 use super::key::Key;
 use super::plan::{Action, Effect, Plan, Report};
 use super::record::Node;
@@ -113,7 +113,7 @@ impl Writer {
                 () = sleep_until(wake.unwrap_or_else(|| Instant::now() + NEVER)) => continue,
             };
             // Without heartbeats, nothing else would tell that a new connection is dead.
-            if let Ending::NoChannel(error) = &ending
+            if let JobEnding::NoChannel(error) = &ending
                 && error.kind() == ErrorKind::Timeout
                 && !has_had_channel
                 && self.plan.lock().is_restoring()
@@ -123,7 +123,7 @@ impl Writer {
                 let _ = connection.close().await;
                 break;
             }
-            has_had_channel |= matches!(ending, Ending::Done(_) | Ending::Failed(_));
+            has_had_channel |= matches!(ending, JobEnding::Done(_) | JobEnding::Failed(_));
             free.extend(channel);
             self.update(|plan, now| plan.job_ended(job, ending, now));
         }

@@ -27,8 +27,9 @@ use crate::error::{Closed, Error, UsageError};
 /// RabbitMQ sends close-ok before it stops counting a channel, and nothing shows when it has.
 pub(in crate::client) const COUNT_LAG: Duration = Duration::from_millis(20);
 
-/// After a refusal, the client does not try for speed, or risk its main connection, for this long.
-const REST: Duration = Duration::from_secs(60);
+/// RabbitMQ does not tell when other programs give up channels. After a refusal, the client does
+/// not try for speed, or risk its main connection, for this long.
+const REST_AFTER_REFUSAL: Duration = Duration::from_secs(60);
 
 /// For speed alone, the client leaves half of the limit free, or this many channels.
 const MAX_RESERVE: usize = 16;
@@ -259,7 +260,7 @@ impl State {
     }
 
     fn has_rested(&self) -> bool {
-        self.refused_at.elapsed() >= REST
+        self.refused_at.elapsed() >= REST_AFTER_REFUSAL
     }
 }
 

@@ -21,9 +21,10 @@ use crate::proto::ChannelId;
 /// The number of exchanges that a channel remembers.
 const MAX_EXCHANGES: usize = 256;
 
-/// How long `Health` reports that a publisher got no channel, or lost it. Only another publish
-/// could show that the fault is over, and a service that is not ready may get no work to publish.
-const ERROR_REPORT_TIME: Duration = Duration::from_secs(10);
+/// How long `Health` reports a fault whose end the broker does not announce, such as a lost
+/// channel. Only more work could show that it is over, and a service that is not ready may get
+/// none.
+pub(in crate::client) const FAULT_REPORT_TIME: Duration = Duration::from_secs(10);
 
 /// A channel for publishing. `C` is its handle, whose type tells the mode.
 #[derive(Clone)]
@@ -170,7 +171,7 @@ impl Pool {
     /// done better since.
     pub(in crate::client) fn recent_error(&self) -> Option<Error> {
         let if_recent = |noted: &Mutex<Option<(Instant, Error)>>| match &*noted.lock() {
-            Some((at, error)) if at.elapsed() < ERROR_REPORT_TIME => Some(error.duplicate()),
+            Some((at, error)) if at.elapsed() < FAULT_REPORT_TIME => Some(error.duplicate()),
             Some(_) | None => None,
         };
         if_recent(&self.publishing.open_error).or_else(|| if_recent(&self.publishing.close_error))

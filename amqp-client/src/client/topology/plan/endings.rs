@@ -12,7 +12,7 @@ use crate::client::broker_errors::{
     refuses_transient_queues,
 };
 use crate::client::event::{ClientEvent, NotDeclared};
-use crate::client::topology::job::Ending;
+use crate::client::topology::job::JobEnding;
 use crate::client::topology::key::Key;
 use crate::client::topology::order::Id;
 use crate::client::topology::record::FailedMessages;
@@ -23,21 +23,28 @@ use crate::error::{Closed, Error, ErrorKind, UsageError};
 const LOCKED: Duration = Duration::from_secs(5);
 
 impl Plan {
-    pub(in crate::client::topology) fn job_ended(&mut self, job: Id, ending: Ending, now: Instant) {
+    pub(in crate::client::topology) fn job_ended(
+        &mut self,
+        job: Id,
+        ending: JobEnding,
+        now: Instant,
+    ) {
         // `disconnected` needs the jobs that had no answer.
-        if matches!(ending, Ending::Interrupted) {
+        if matches!(ending, JobEnding::Interrupted) {
             return;
         }
         let steps = self.link.running.remove(&job).map(|job| job.steps);
         let steps = steps.unwrap_or_default();
         for &id in &steps {
             match &ending {
-                Ending::Done(name) => self.succeed(id, name.clone(), now),
-                Ending::NoChannel(error) => self.give_up(id, error.duplicate(), now),
-                Ending::Failed(error) if steps.len() == 1 => self.fail(id, error.duplicate(), now),
+                JobEnding::Done(name) => self.succeed(id, name.clone(), now),
+                JobEnding::NoChannel(error) => self.give_up(id, error.duplicate(), now),
+                JobEnding::Failed(error) if steps.len() == 1 => {
+                    self.fail(id, error.duplicate(), now)
+                }
                 // The broker does not say which step has failed.
-                Ending::Failed(_) => self.again(id, |step| step.runs_alone = true),
-                Ending::NoSpare | Ending::Interrupted => {
+                JobEnding::Failed(_) => self.again(id, |step| step.runs_alone = true),
+                JobEnding::NoSpare | JobEnding::Interrupted => {
                     self.again(id, |step| step.needs_main = true)
                 }
             }

@@ -7,7 +7,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use tokio::time::Instant;
 
-use super::{Phase, Plan, SILENT_QUEUE};
+use super::{LinkState, Plan, SILENT_QUEUE};
 use crate::client::topology::destinations::Destinations;
 use crate::client::topology::key::Key;
 use crate::client::topology::routing::{Envelope, Match};
@@ -44,7 +44,7 @@ impl Plan {
         message: &Envelope<'_>,
         now: Instant,
     ) -> bool {
-        if self.link.phase != Phase::Open || self.held_until(message, now).is_none() {
+        if self.link.state != LinkState::Open || self.held_until(message, now).is_none() {
             return false;
         }
         if message.exchange.is_empty() || self.awaits_reply_queue(message) {

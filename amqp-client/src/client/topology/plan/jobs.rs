@@ -1,11 +1,11 @@
 //! Puts the steps that may start into jobs.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Action, FIRST_CALL, Phase, Plan, Running};
+use super::{Action, FIRST_CALL, LinkState, Plan, Running};
+use crate::client::session::quarantine::HANGING;
 use crate::client::topology::description::{Item, Role};
 use crate::client::topology::job::Job;
 use crate::client::topology::key::Key;
@@ -20,9 +20,6 @@ const BATCH: usize = 128;
 /// The number of steps in flight. After a lost connection each of them may need a trial.
 const WINDOW: usize = 256;
 
-/// A job that has run for this long no longer holds up others. No method tells that a queue has stopped answering.
-const HANGING: Duration = Duration::from_secs(2);
-
 impl Plan {
     /// Returns the next job to run. `lanes` is the number of channels that jobs should use at the same time.
     pub(in crate::client::topology) fn next_job(
@@ -32,6 +29,7 @@ impl Plan {
     ) -> Option<Job> {
         self.wake(now);
         let running = || self.link.running.values();
+        // A hanging job no longer holds up others.
         let busy = || running().filter(|job| now < job.since + HANGING);
         let room = WINDOW.saturating_sub(busy().map(|job| job.steps.len()).sum());
         let has_lane = busy().count() < lanes && running().count() < WINDOW && room > 0;
@@ -66,7 +64,7 @@ impl Plan {
         let due = self
             .repairs
             .next_due()
-            .filter(|_| link.phase == Phase::Open);
+            .filter(|_| link.state == LinkState::Open);
         let is_trying = link.running.values().any(|job| job.is_trial);
         let turn = link.trials.first().filter(|_| !is_trying);
         let turn = turn.map(|_| now + self.quarantine.losses.delay(now));
@@ -81,7 +79,7 @@ impl Plan {
 
     fn wake(&mut self, now: Instant) {
         // Retries must not keep the client from getting ready.
-        while self.link.phase == Phase::Open
+        while self.link.state == LinkState::Open
             && let Some(key) = self.repairs.take_due(now)
         {
             self.repair(&key);

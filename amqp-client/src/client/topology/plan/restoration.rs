@@ -16,7 +16,8 @@ use crate::client::topology::key::Key;
 use crate::client::topology::routing::Envelope;
 use crate::config::NEVER;
 
-/// How long an item that does not answer holds up the work that does not need it.
+/// A healthy node answers a declaration within this time. A slower item no longer holds up the work
+/// that does not need it.
 pub(in crate::client) const SLOW_ANSWER: Duration = Duration::from_millis(500);
 
 /// How long a queue that does not answer keeps the client from getting ready. A quorum queue

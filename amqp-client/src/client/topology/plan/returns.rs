@@ -17,8 +17,9 @@ use crate::client::topology::description::Item;
 use crate::client::topology::key::Key;
 use crate::client::topology::routing::{Envelope, Match, Purpose};
 
-/// In the long run, returns cause at most one repair of a binding in this time.
-const INTERVAL: Duration = Duration::from_secs(10);
+/// A return does not tell whether a binding is gone, or the message matches none. In the long run,
+/// returns therefore cause at most one repair of a binding in this time.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The interval is longer if a message may pass so many bindings that each would have less time.
 const TIME_PER_BINDING: Duration = Duration::from_millis(10);
@@ -51,7 +52,7 @@ impl Plan {
             .iter()
             .any(|(binding, found)| *found == Match::Yes && binding.queue().is_some());
         let count: u32 = bindings.len().try_into().unwrap_or(u32::MAX);
-        let interval: Duration = INTERVAL.max(TIME_PER_BINDING * count);
+        let interval: Duration = REPAIR_INTERVAL.max(TIME_PER_BINDING * count);
         bindings.retain_mut(|(binding, found)| {
             if !should_arrive {
                 *found = Match::Maybe;

@@ -2,7 +2,7 @@ use amqp_codec::{MethodId, ReplyCode, short};
 
 use super::*;
 use crate::client::topology::description::Topology;
-use crate::client::topology::job::{Ending, Job};
+use crate::client::topology::job::{Job, JobEnding};
 use crate::client::topology::routing::{COMPARISONS, Envelope};
 use crate::declare::{Binding, ExchangeDeclare, ExchangeKind, QueueDeclare, QueueType};
 use crate::error::{Closed, UsageError};
@@ -27,7 +27,7 @@ impl Stage {
     fn restoring(topology: Topology) -> Self {
         let mut stage = Stage::new();
         stage.call(Action::Declare, topology);
-        stage.answer(Ending::Done(None));
+        stage.answer(JobEnding::Done(None));
         stage.reconnect(&shutdown());
         stage
     }
@@ -42,12 +42,12 @@ impl Stage {
     }
 
     /// Starts the next job, and ends it.
-    fn answer(&mut self, ending: Ending) {
+    fn answer(&mut self, ending: JobEnding) {
         let job = self.next_job().expect("a job");
         self.plan.job_ended(job.id, ending, self.now);
     }
 
-    fn answer_all(&mut self, ending: impl Fn() -> Ending) {
+    fn answer_all(&mut self, ending: impl Fn() -> JobEnding) {
         while let Some(job) = self.next_job() {
             self.plan.job_ended(job.id, ending(), self.now);
         }
@@ -78,9 +78,9 @@ fn shutdown() -> Arc<Closed> {
     closed(320, "CONNECTION_FORCED", MethodId::CONNECTION_CLOSE)
 }
 
-fn refusal(code: u16) -> Ending {
+fn refusal(code: u16) -> JobEnding {
     let closed = closed(code, "no", MethodId::QUEUE_DECLARE);
-    Ending::Failed(UsageError::ChannelClosed(closed).into())
+    JobEnding::Failed(UsageError::ChannelClosed(closed).into())
 }
 
 fn queue() -> Topology {
@@ -124,7 +124,7 @@ fn a_close_of_the_connection_is_blamed_on_the_item_that_fits_it() {
 #[test]
 fn a_repair_without_an_answer_moves_to_the_spare_connection_if_the_main_one_ends() {
     let silence = Error::timeout(Operation::Reply(MethodId::QUEUE_DECLARE), DEADLINE);
-    for (ending, on_spare) in [(Ending::Failed(silence), true), (refusal(406), false)] {
+    for (ending, on_spare) in [(JobEnding::Failed(silence), true), (refusal(406), false)] {
         let mut stage = Stage::restoring(queue());
         stage.answer(ending);
         stage.reconnect(&shutdown());
@@ -151,9 +151,11 @@ fn one_answer_serves_the_calls_that_were_made_before_its_method_was_sent() {
     stage.call(Action::Declare, queue());
     let job = stage.next_job().unwrap();
     stage.call(Action::Declare, queue());
-    stage.plan.job_ended(job.id, Ending::Done(None), stage.now);
+    stage
+        .plan
+        .job_ended(job.id, JobEnding::Done(None), stage.now);
     assert_eq!(stage.ended_calls(), [0, 0]);
-    stage.answer(Ending::Done(None));
+    stage.answer(JobEnding::Done(None));
     assert_eq!(stage.ended_calls(), [0]);
 }
 
@@ -169,7 +171,7 @@ fn a_locked_queue_is_tried_again_after_a_delay() {
         stage.now > failed_at
     });
     assert!(has_waited);
-    stage.answer(Ending::Done(None));
+    stage.answer(JobEnding::Done(None));
     assert_eq!(stage.ended_calls(), [0]);
 }
 
@@ -218,7 +220,7 @@ fn returns_cause_few_repairs_and_hold_up_messages_only_for_a_broken_route() {
             .exchange(ExchangeDeclare::new("x", kind))
             .binding(Binding::queue("q").to("x").key("tea"));
         stage.call(Action::Declare, topology);
-        stage.answer_all(|| Ending::Done(None));
+        stage.answer_all(|| JobEnding::Done(None));
         let returned = Envelope {
             exchange: &short!("x"),
             routing_key: &key.try_into().unwrap(),
@@ -233,7 +235,7 @@ fn returns_cause_few_repairs_and_hold_up_messages_only_for_a_broken_route() {
                 assert_eq!(stage.plan.is_repairing(&exchange), is_noticed, "{kind}");
                 assert_eq!(stage.plan.not_restored().is_empty(), !is_noticed, "{kind}");
             }
-            stage.answer_all(|| Ending::Done(None));
+            stage.answer_all(|| JobEnding::Done(None));
             stage.now += Duration::from_millis(100);
         }
         assert_eq!(repairs, expected, "{kind} {key}");
@@ -257,7 +259,7 @@ fn returns_are_not_compared_with_each_binding() {
             Action::Declare,
             (0..2000).map(binding).fold(topology, Topology::binding),
         );
-        stage.answer_all(|| Ending::Done(None));
+        stage.answer_all(|| JobEnding::Done(None));
         COMPARISONS.set(0);
         for number in 2000..5000 {
             let returned = Envelope {
@@ -296,7 +298,7 @@ fn messages_wait_for_a_stream_that_has_not_started() {
             Action::Declare,
             Topology::new().queue(declare).binding(binding),
         );
-        stage.answer_all(|| Ending::Done(None));
+        stage.answer_all(|| JobEnding::Done(None));
         let held = |stage: &mut Stage| {
             [short!(""), short!("x"), short!("other")].map(|exchange| {
                 let message = Envelope {
@@ -312,14 +314,14 @@ fn messages_wait_for_a_stream_that_has_not_started() {
         stage.reconnect(&shutdown());
         for text in [text, timeout] {
             let down = UsageError::ChannelClosed(closed(404, text, MethodId::QUEUE_DECLARE));
-            stage.answer_all(|| Ending::Failed(down.clone().into()));
+            stage.answer_all(|| JobEnding::Failed(down.clone().into()));
             stage.plan.admit_calls(stage.now);
             assert_eq!(held(&mut stage), expected, "{text}");
             assert!(!stage.plan.is_repairing(&Key::Queue(short!("other"))));
             stage.now += DEADLINE;
         }
 
-        stage.answer_all(|| Ending::Done(None));
+        stage.answer_all(|| JobEnding::Done(None));
         assert_eq!(held(&mut stage), [false; 3], "{text}");
     }
 }
