@@ -11,7 +11,6 @@ use amqp_codec::{MethodFields, MethodId, basic, channel, confirm, frame, queue, 
 use self::deliveries::Early;
 use self::life::{Life, Past};
 use self::order::Deferred;
-use self::round_trip::Uncovered;
 use super::acks::Acks;
 use super::brokers::Behaviour;
 use super::buffers::Buffers;
@@ -23,7 +22,7 @@ use super::publication;
 use super::publishes::{ConfirmStatus, PublishData, Publishes, Report};
 use super::queue_types::{IsQuorum, QueueTypes};
 use super::rpc::{Abandoned, Deadline, Rpc, RpcQueue};
-use super::settlements::Settlements;
+use super::sent::{Refusable, Sent};
 use super::transaction::Transaction;
 use super::unsettled::Unsettled;
 use crate::config::{ConfirmOptions, Deadlines, Limits};
@@ -115,7 +114,7 @@ pub(super) struct Channel<P> {
     consumers: Consumers,
     early: Option<Box<Early>>,
     pub(super) unsettled: Unsettled,
-    pub(super) settlements: Settlements,
+    pub(super) sent: Sent,
     acks: Acks,
     /// The channel's outgoing frames that are queued behind a large message body, and the unsent part of that body.
     pub(super) backlog: Backlog,
@@ -129,15 +128,6 @@ pub(super) struct Channel<P> {
     pub(super) timer: Option<Instant>,
     /// Whether this channel is in [`Shared::needs_deadlines`].
     pub(super) needs_deadlines: bool,
-    /// Whether a message was published outside confirm mode. The client cannot tell whether the broker has handled such
-    /// a message yet.
-    published_without_confirms: bool,
-    /// Whether the server can have no late objection but to a publish: it has answered each method, and waits for no ack.
-    has_only_published: bool,
-    /// Whether the program has sent a method without a reply. Its refusal can look like that of a
-    /// later request.
-    has_sent_no_wait: bool,
-    uncovered: Uncovered,
 }
 
 // With an explicit discriminant, checking the mode takes about 8 fewer instructions per publish.
@@ -194,7 +184,7 @@ impl<P: PublishData> Channel<P> {
             consumers: Consumers::default(),
             early: None,
             unsettled: Unsettled::new(),
-            settlements: Settlements::default(),
+            sent: Sent::default(),
             acks: Acks::default(),
             backlog: Backlog::default(),
             closed: None,
@@ -202,10 +192,6 @@ impl<P: PublishData> Channel<P> {
             close_requests: Vec::new(),
             timer: None,
             needs_deadlines: false,
-            published_without_confirms: false,
-            has_only_published: true,
-            has_sent_no_wait: false,
-            uncovered: Uncovered::default(),
         };
         channel.call(request, &channel::Open::default(), shared);
         channel
@@ -244,9 +230,7 @@ impl<P: PublishData> Channel<P> {
     pub(super) fn publishes_in_flight(&self) -> usize {
         match &self.mode {
             Mode::Confirm(publishes) => publishes.in_flight(),
-            Mode::Plain | Mode::Selecting(_) | Mode::Tx(_) => {
-                self.published_without_confirms.into()
-            }
+            Mode::Plain | Mode::Selecting(_) | Mode::Tx(_) => self.sent.has_plain_publish.into(),
         }
     }
 
@@ -313,7 +297,9 @@ impl<P: PublishData> Channel<P> {
 
     fn queue(&mut self, rpc: Rpc, shared: &mut Shared<P>) {
         let is_reading = matches!(rpc.method, MethodId::BASIC_CONSUME | MethodId::BASIC_GET);
-        self.has_only_published &= !is_reading || rpc.no_ack;
+        if is_reading && !rpc.no_ack {
+            self.sent.may_be_refused(Refusable::Responses);
+        }
         self.rpcs.push(rpc);
         self.ask_for_deadlines(shared);
         self.send_next_rpc(shared);
@@ -418,7 +404,7 @@ impl<P: PublishData> Channel<P> {
     ) -> Option<PublishSeq> {
         self.send_acks(shared);
         let publication = unsent.publication();
-        self.settlements.count_publish(publication);
+        self.sent.publish(publication);
         let (mut seq, mut return_number) = (None, None);
         if let Mode::Confirm(publishes) = &mut self.mode {
             seq = Some(publishes.next_seq().0);
@@ -439,8 +425,7 @@ impl<P: PublishData> Channel<P> {
             }
             return Some(publishes.publish(unsent, return_number, start, data));
         }
-        self.published_without_confirms = true;
-        self.uncovered.after_request = true;
+        self.sent.plain_publish();
         if let Mode::Tx(transaction) = &mut self.mode {
             transaction.published(&publication.message);
         }

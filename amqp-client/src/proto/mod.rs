@@ -148,7 +148,7 @@ mod publishes;
 mod queue_types;
 mod ring;
 mod rpc;
-mod settlements;
+mod sent;
 mod tags;
 mod trace;
 mod transaction;

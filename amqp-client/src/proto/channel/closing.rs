@@ -14,7 +14,7 @@ use crate::proto::event::{Event, Reply};
 use crate::proto::ids::RequestId;
 use crate::proto::publishes::PublishData;
 use crate::proto::rpc::{Deadline, Rpc};
-use crate::proto::settlements::Wait;
+use crate::proto::sent::{Refusable, Wait};
 
 impl<P: PublishData> Channel<P> {
     /// Closes the channel. Unless `at_once` is set, defers the close until every publish has an outcome. The reason is
@@ -99,7 +99,7 @@ impl<P: PublishData> Channel<P> {
     }
 
     fn needs_pause(&self, shared: &Shared<P>) -> bool {
-        self.settlements
+        self.sent
             .may_be_held_back(self.max_unconfirmed(), &shared.broker)
     }
 
@@ -207,8 +207,8 @@ impl<P: PublishData> Channel<P> {
     pub(super) fn recv_close(&mut self, close: &channel::Close<'_>, shared: &mut Shared<P>) {
         let closed: Arc<Closed> = Arc::new(self.describe_close(close, shared));
         let answer: Answer = self.answer_if_crossed(&closed, shared);
-        if closed.is_answer && !self.has_sent_no_wait {
-            self.uncovered.before_request = false;
+        if closed.is_answer && self.sent.refusable != Refusable::NoWaitMethods {
+            self.sent.request_answered();
         }
         self.note_loss(UsageError::ChannelClosed(closed.clone()), shared);
         if !self.life.has_ended() {
@@ -249,7 +249,7 @@ impl<P: PublishData> Channel<P> {
         let mut closed = Closed::by_server(close.reply_code, &close.reply_text, method);
         // LavinMQ names no method if it refuses the properties or the size of a message.
         if [ReplyCode::PRECONDITION_FAILED, ReplyCode::CONTENT_TOO_LARGE].contains(&closed.code)
-            && self.has_only_published
+            && self.sent.refusable == Refusable::Publishes
             && self.publishes_in_flight() > 0
             && self
                 .rpcs

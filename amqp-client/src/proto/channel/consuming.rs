@@ -31,7 +31,7 @@ impl<P: PublishData> Channel<P> {
     fn new_consumer(&mut self, consume: &basic::Consume<'_>, shared: &Shared<P>) -> Consumer {
         let is_quorum: IsQuorum = shared.queue_types.is_quorum(&consume.queue);
         if !consume.no_ack {
-            self.settlements.read_from(&consume.queue, is_quorum);
+            self.sent.read_from(&consume.queue, is_quorum);
         }
         Consumer::new(consume, is_quorum)
     }
@@ -134,7 +134,7 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) {
         let is_quorum: IsQuorum = shared.queue_types.is_quorum(&get.queue);
-        self.settlements.read_from(&get.queue, is_quorum);
+        self.sent.read_from(&get.queue, is_quorum);
         let rpc = self.rpc(Some(request), get, get.no_ack);
         self.queue(rpc, shared);
     }
@@ -229,7 +229,7 @@ impl<P: PublishData> Channel<P> {
 
     #[inline]
     fn ack_at_next_write(&mut self, delivery_tag: u64, shared: &mut Shared<P>) {
-        self.settlements.count(Settle::Ack, &shared.broker);
+        self.sent.settlement(Settle::Ack, &shared.broker);
         self.acks.push(delivery_tag, self.joinable_below());
         if self.acks.is_full() {
             self.send_acks(shared);
@@ -303,7 +303,7 @@ impl<P: PublishData> Channel<P> {
         how: Settle,
         shared: &mut Shared<P>,
     ) {
-        self.settlements.count(how, &shared.broker);
+        self.sent.settlement(how, &shared.broker);
         match how {
             Settle::Ack => {
                 let ack = basic::Ack {

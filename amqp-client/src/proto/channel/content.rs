@@ -244,8 +244,8 @@ impl<P: PublishData> Channel<P> {
         {
             self.unsettled.lose_track();
         }
-        self.settlements
-            .count(Settle::Nack { requeue: true }, &shared.broker);
+        self.sent
+            .settlement(Settle::Nack { requeue: true }, &shared.broker);
         let nack = basic::Nack {
             delivery_tag: tag,
             requeue: true,
@@ -261,10 +261,7 @@ impl<P: PublishData> Channel<P> {
         message_count: u32,
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
-        let Some(rpc) = self.rpcs.recv_reply(MethodId::BASIC_GET_OK) else {
-            return Err(self.unexpected(MethodId::BASIC_GET_OK));
-        };
-        self.uncovered.before_request = false;
+        let rpc = self.take_answered_rpc(MethodId::BASIC_GET_OK)?;
         match rpc.request {
             Some(request) if delivery.is_too_large() => {
                 let error = RequestError::MessageTooLarge(Box::new(delivery.to_too_large()));

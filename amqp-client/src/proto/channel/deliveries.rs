@@ -192,7 +192,7 @@ impl<P: PublishData> Channel<P> {
         let is_cancelled: bool = early.cancelled.as_ref() == Some(&tag);
         // The request stays in the queue meanwhile, so that a violation fails it.
         self.hand_out_early(early, &tag, shared)?;
-        let rpc: Rpc = self.take_answered_rpc(method)?;
+        let rpc: Rpc = self.take_answered_rpc(method.id())?;
         if id.is_none() {
             self.rpcs.push_first(self.cancel_rpc(None, tag.clone()));
         }
@@ -244,7 +244,7 @@ impl<P: PublishData> Channel<P> {
                 None => Err(self.unexpected(method.id())),
             };
         }
-        let rpc: Rpc = self.take_answered_rpc(method)?;
+        let rpc: Rpc = self.take_answered_rpc(method.id())?;
         if let (Some(consumer), Deadline::Missed) = (self.end_consumer(tag), rpc.deadline) {
             shared.events.push_back(Event::LateCancelOk(consumer));
         }
@@ -300,7 +300,7 @@ impl<P: PublishData> Channel<P> {
         let prefetch: u16 = self.prefetch.unwrap_or(0);
         match consumer.source {
             Source::Stream => self.unsettled.note_stream(),
-            Source::QuorumQueue => self.settlements.quorum_consumer_ended(prefetch),
+            Source::QuorumQueue => self.sent.quorum_consumer_ended(prefetch),
             Source::Unknown | Source::Queue => {}
         }
         consumer.id()

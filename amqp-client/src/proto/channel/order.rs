@@ -21,6 +21,7 @@ use crate::proto::ids::PublishSeq;
 use crate::proto::publication;
 use crate::proto::publishes::PublishData;
 use crate::proto::rpc::{Position, ToSend};
+use crate::proto::sent::Refusable;
 
 #[derive(Debug, Default)]
 pub(super) struct Deferred {
@@ -79,7 +80,7 @@ impl<P: PublishData> Channel<P> {
 
     /// Sends a method of the program that has no reply.
     pub(in crate::proto) fn send(&mut self, method: &impl MethodFields, shared: &mut Shared<P>) {
-        self.has_sent_no_wait = true;
+        self.sent.may_be_refused(Refusable::NoWaitMethods);
         self.send_behind(self.request_ahead(), method, shared);
     }
 
@@ -102,7 +103,7 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) {
         self.send_acks(shared);
-        self.has_only_published = false;
+        self.sent.may_be_refused(Refusable::Responses);
         let number: u16 = self.id.number;
         let held: Option<&mut Vec<u8>> = match &mut self.mode {
             Mode::Tx(transaction) => {
@@ -193,10 +194,7 @@ impl<P: PublishData> Channel<P> {
         self.send_acks(shared);
         // Its reply says nothing about what is deferred.
         if self.deferred.is_empty() {
-            if is_alone {
-                self.uncovered.before_request = self.take_after_request();
-            }
-            self.settlements.method_sent(method);
+            self.sent.request(method, is_alone);
         }
         match prefetch {
             Some(count) if method == MethodId::BASIC_QOS => self.shared_prefetch = count,

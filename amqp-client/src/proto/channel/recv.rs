@@ -159,10 +159,10 @@ impl<P: PublishData> Channel<P> {
     // ----- replies -----
 
     /// Removes and returns the pending RPC that `reply` answers.
-    pub(super) fn take_answered_rpc(&mut self, reply: &Method<'_>) -> Result<Rpc, Violation> {
-        let rpc = self.rpcs.recv_reply(reply.id());
-        self.uncovered.before_request &= rpc.is_none();
-        rpc.ok_or_else(|| self.unexpected(reply.id()))
+    pub(super) fn take_answered_rpc(&mut self, reply: MethodId) -> Result<Rpc, Violation> {
+        let rpc: Rpc = self.rpcs.recv_reply(reply).ok_or(self.unexpected(reply))?;
+        self.sent.request_answered();
+        Ok(rpc)
     }
 
     /// Passes a reply to its request, and sends the next queued method.
@@ -182,7 +182,7 @@ impl<P: PublishData> Channel<P> {
         method: &Method<'_>,
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
-        let rpc = self.take_answered_rpc(method)?;
+        let rpc = self.take_answered_rpc(method.id())?;
         if let (Some(is_quorum), Method::QueueDeclareOk(ok)) = (rpc.declares, method) {
             shared.queue_types.set(&ok.queue, is_quorum);
         }
@@ -195,7 +195,7 @@ impl<P: PublishData> Channel<P> {
         method: &Method<'_>,
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
-        let rpc = self.take_answered_rpc(method)?;
+        let rpc = self.take_answered_rpc(method.id())?;
         self.advance(Trigger::OpenOk, shared);
         if rpc.request.is_none() {
             self.close_unwanted(shared);
@@ -210,7 +210,7 @@ impl<P: PublishData> Channel<P> {
         method: &Method<'_>,
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
-        let rpc = self.take_answered_rpc(method)?;
+        let rpc = self.take_answered_rpc(method.id())?;
         if let Mode::Selecting(select) = &mut self.mode {
             self.mode = match std::mem::take(select) {
                 Select::Confirm(options) => {
@@ -224,7 +224,7 @@ impl<P: PublishData> Channel<P> {
     }
 
     pub(super) fn finish_commit(&mut self, shared: &mut Shared<P>) -> Result<(), Violation> {
-        let rpc = self.take_answered_rpc(&amqp_codec::tx::CommitOk {}.into())?;
+        let rpc = self.take_answered_rpc(MethodId::TX_COMMIT_OK)?;
         let Ended { returned, held, .. } = self.end_transaction();
         self.send_held(&held, shared);
         self.reply(&rpc, Reply::Committed(returned), shared);
@@ -236,7 +236,7 @@ impl<P: PublishData> Channel<P> {
         method: &Method<'_>,
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
-        let rpc = self.take_answered_rpc(method)?;
+        let rpc = self.take_answered_rpc(method.id())?;
         let Ended {
             returned,
             settled,
@@ -284,7 +284,7 @@ impl<P: PublishData> Channel<P> {
         method: &Method<'_>,
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
-        let rpc = self.take_answered_rpc(method)?;
+        let rpc = self.take_answered_rpc(method.id())?;
         self.unsettled.recovered();
         self.reply_as_is(&rpc, method, shared);
         Ok(())
@@ -295,7 +295,7 @@ impl<P: PublishData> Channel<P> {
         method: &Method<'_>,
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
-        let rpc = self.take_answered_rpc(method)?;
+        let rpc = self.take_answered_rpc(method.id())?;
         self.reply(&rpc, Reply::Got(None), shared);
         Ok(())
     }

@@ -12,15 +12,7 @@ use crate::error::{UsageError, Violation};
 use crate::proto::ids::RequestId;
 use crate::proto::publishes::PublishData;
 use crate::proto::rpc::Rpc;
-
-/// Whether a channel has sent publishes without confirms, or settlements, that no reply has covered.
-/// A broker handles a channel's frames in order, so a reply covers all that came before its request.
-#[derive(Debug, Default)]
-pub(super) struct Uncovered {
-    /// The reply to the awaited request will cover these.
-    pub(super) before_request: bool,
-    pub(super) after_request: bool,
-}
+use crate::proto::sent::Refusable;
 
 impl<P: PublishData> Channel<P> {
     fn unchanged_flow(&self) -> channel::Flow {
@@ -33,7 +25,9 @@ impl<P: PublishData> Channel<P> {
     /// Whether the channel may have sent something that the broker has not answered.
     pub(in crate::proto) fn may_need_flush(&self) -> bool {
         !matches!(self.life, Life::Reserved | Life::Free)
-            && (!self.has_only_published || self.published_without_confirms || self.has_unsettled())
+            && (self.sent.refusable != Refusable::Publishes
+                || self.sent.has_plain_publish
+                || self.has_unsettled())
     }
 
     /// Answers `request` when the broker has read the channel's earlier frames. A channel that is
@@ -47,17 +41,10 @@ impl<P: PublishData> Channel<P> {
         }
     }
 
-    /// Returns whether a publish without a confirm, or a settlement, has followed the last request.
-    pub(super) fn take_after_request(&mut self) -> bool {
-        std::mem::take(&mut self.uncovered.after_request) | self.settlements.take_new()
-    }
-
     /// Makes the next flush fail if the channel has sent something that no reply has covered.
     pub(super) fn note_loss(&mut self, reason: UsageError, shared: &mut Shared<P>) {
-        let is_uncovered: bool =
-            std::mem::take(&mut self.uncovered.before_request) | self.take_after_request();
         // The commit reports what becomes of a transaction.
-        if is_uncovered && self.may_need_flush() && !matches!(self.mode, Mode::Tx(_)) {
+        if self.sent.take_unread() && self.may_need_flush() && !matches!(self.mode, Mode::Tx(_)) {
             shared.discard.get_or_insert(reason);
         }
     }
@@ -99,7 +86,7 @@ impl<P: PublishData> Channel<P> {
         if matches!(&self.mode, Mode::Tx(transaction) if transaction.is_in_round_trip()) {
             return self.finish_commit(shared);
         }
-        let rpc: Rpc = self.take_answered_rpc(method)?;
+        let rpc: Rpc = self.take_answered_rpc(method.id())?;
         if rpc.is_round_trip
             && let Mode::Confirm(publishes) = &mut self.mode
         {

@@ -13,7 +13,7 @@ use crate::proto::event::Event;
 use crate::proto::handshake::Handshake;
 use crate::proto::ids::ChannelId;
 use crate::proto::publishes::PublishData;
-use crate::proto::settlements::Wait;
+use crate::proto::sent::Wait;
 
 impl<P: PublishData> Connection<P> {
     /// Starts to close the connection. The connection first waits for outstanding confirms and commits, and on RabbitMQ

@@ -1,12 +1,18 @@
-//! Decides how long a graceful close or a flush waits for acks, nacks and rejects to take effect.
+//! Tells whether the broker has read and applied the frames of a channel that get no reply.
 //!
-//! A RabbitMQ channel holds back settlements while a quorum queue has 32 of its commands pending, and discards them
-//! when it closes (`rabbit_fifo_client.erl`). basic.cancel and basic.get go through the queue's log, so their replies
-//! prove that earlier settlements are in effect. No method without side effects proves that for later ones.
+//! **Read.** A broker handles a channel's frames in order, so a reply proves that it has read all
+//! that came before the request.
+//!
+//! **Applied.** A RabbitMQ channel holds back settlements (acks, nacks and rejects) while a quorum
+//! queue has 32 of its commands pending, and discards them when it closes
+//! (`rabbit_fifo_client.erl`). basic.cancel and basic.get go through the queue's log, so their
+//! replies prove that earlier settlements are in effect. No method without side effects proves that
+//! for later ones, so a graceful close or a flush pauses.
 //!
 //! The commands are the channel's settlements, its publishes to that queue, and the returns of the
 //! deliveries that have crossed a cancel.
 
+use std::mem::take;
 use std::time::{Duration, Instant};
 
 use amqp_codec::{MethodId, ShortStr};
@@ -20,37 +26,55 @@ use crate::message::Publication;
 /// A channel holds back settlements while so many of its commands for the queue are pending.
 const MAX_PENDING: u64 = 32;
 
-/// So many settlements are never held back. Each can cause a second command: the return of a delivery that arrives at
-/// the channel after basic.cancel.
+/// So many settlements are never held back. Each can cause a second command: the return of a
+/// delivery that arrives at the channel after basic.cancel.
 const NEVER_HELD_BACK: u64 = 15;
 
-/// The time that a queue gets to write one command to its log, after which the channel sends all the others.
+/// The time that a quorum queue of RabbitMQ gets to write one command to its log, after which the
+/// channel sends all the others.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Counts the calls with which a channel has settled deliveries. Acks count one by one even if they are joined, because
-/// the broker makes a command for each consumer.
 #[derive(Debug, Default)]
-pub(super) struct Settlements {
+pub(super) struct Sent {
+    pub(super) refusable: Refusable,
+    /// Whether a message was ever published outside confirm mode.
+    pub(super) has_plain_publish: bool,
+    /// Whether such a publish or a settlement may be unread until the awaited reply arrives.
+    unread_before_request: bool,
+    /// Whether one has followed the last request, so that it needs a later reply.
+    unread_after_request: bool,
+
     /// The queues that the channel has read, and that may be quorum queues.
     queues: QueueTypes,
     /// Whether any queue that the channel has read is a quorum queue.
     reads_quorum: IsQuorum,
-    sent: u64,
+    /// The calls that have settled deliveries. Acks count one by one even if they are joined,
+    /// because the broker makes a command for each consumer.
+    settled: u64,
     /// How many of the last calls were requeues that the end of the channel would make up for.
     dispensable: u64,
-    /// How many of `sent` came before the last basic.get.
+    /// How many of `settled` came before the last basic.get.
     before_get: u64,
-    /// How many of `sent` came before the last basic.cancel or basic.get.
+    /// How many of `settled` came before the last basic.cancel or basic.get.
     before_proof: u64,
-    /// How many of `sent` came before the last pause of a flush.
+    /// How many of `settled` came before the last pause of a flush.
     before_pause: u64,
     /// The publishes that may have gone to `queues` since the last basic.get or pause.
     published: u64,
     /// Whether a cancel may have crossed many deliveries of a quorum queue.
     may_return_many: bool,
     pause_ends: Option<Instant>,
-    /// How many of `sent` came before the last call of `take_new`.
-    taken: u64,
+}
+
+/// What the broker may object to besides the awaited request. Each includes the ones before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub(super) enum Refusable {
+    #[default]
+    Publishes,
+    /// A settlement, the lack of one, or an answer to a method of the broker.
+    Responses,
+    /// A method of the program that has no reply. Its refusal can look like that of a later request.
+    NoWaitMethods,
 }
 
 /// What a graceful close waits for.
@@ -62,7 +86,11 @@ pub(super) enum Wait {
     Reply,
 }
 
-impl Settlements {
+impl Sent {
+    pub(super) fn may_be_refused(&mut self, refusable: Refusable) {
+        self.refusable = self.refusable.max(refusable);
+    }
+
     /// Records that the channel consumes from a queue, or gets a message from it.
     pub(super) fn read_from(&mut self, queue: &ShortStr<'_>, is_quorum: IsQuorum) {
         self.reads_quorum = self.reads_quorum.max(is_quorum);
@@ -72,8 +100,9 @@ impl Settlements {
     }
 
     #[inline]
-    pub(super) fn count(&mut self, how: Settle, broker: &Behaviour) {
-        self.sent = self.sent.wrapping_add(1);
+    pub(super) fn settlement(&mut self, how: Settle, broker: &Behaviour) {
+        self.unread_after_request = true;
+        self.settled = self.settled.wrapping_add(1);
         self.dispensable = match how {
             Settle::Nack { requeue: true } if !broker.close_costs_more_than_requeue => {
                 self.dispensable.saturating_add(1)
@@ -83,7 +112,7 @@ impl Settlements {
     }
 
     #[inline]
-    pub(super) fn count_publish(&mut self, publication: &Publication) {
+    pub(super) fn publish(&mut self, publication: &Publication) {
         if self.reads_quorum != IsQuorum::No && self.may_reach_a_queue(publication) {
             self.published = self.published.saturating_add(1);
         }
@@ -98,21 +127,35 @@ impl Settlements {
         }
     }
 
-    /// Returns whether there were settlements since the last call.
-    pub(super) fn take_new(&mut self) -> bool {
-        std::mem::replace(&mut self.taken, self.sent) != self.sent
+    #[inline]
+    pub(super) fn plain_publish(&mut self) {
+        self.has_plain_publish = true;
+        self.unread_after_request = true;
     }
 
-    pub(super) fn method_sent(&mut self, method: MethodId) {
+    /// Records a request. With `is_alone`, the next reply is the one to this request.
+    pub(super) fn request(&mut self, method: MethodId, is_alone: bool) {
+        if is_alone {
+            self.unread_before_request = take(&mut self.unread_after_request);
+        }
         match method {
-            MethodId::BASIC_CANCEL => self.before_proof = self.sent,
+            MethodId::BASIC_CANCEL => self.before_proof = self.settled,
             MethodId::BASIC_GET => {
-                (self.before_get, self.before_proof) = (self.sent, self.sent);
+                (self.before_get, self.before_proof) = (self.settled, self.settled);
                 self.published = 0;
                 self.may_return_many = false;
             }
             _ => {}
         }
+    }
+
+    pub(super) fn request_answered(&mut self) {
+        self.unread_before_request = false;
+    }
+
+    /// Returns whether a plain publish or a settlement may be unread, and forgets it.
+    pub(super) fn take_unread(&mut self) -> bool {
+        take(&mut self.unread_before_request) | take(&mut self.unread_after_request)
     }
 
     /// `prefetch` is the limit of the channel's last consumer, or 0 for none.
@@ -126,7 +169,7 @@ impl Settlements {
     pub(super) fn pause_after_flush(&mut self, now: Instant, unconfirmed: u64) -> Option<Instant> {
         let in_effect: u64 = self.before_proof.max(self.before_pause);
         if self.needs_any_after(in_effect) && self.has_many_after(in_effect, unconfirmed) {
-            self.before_pause = self.sent;
+            self.before_pause = self.settled;
             self.published = 0;
             self.pause_ends = Some(after(now, PAUSE));
         }
@@ -143,12 +186,12 @@ impl Settlements {
 
     /// Whether a quorum queue may still have to get a settlement beyond the first `earlier` ones.
     fn needs_any_after(&self, earlier: u64) -> bool {
-        self.reads_quorum != IsQuorum::No && self.sent.saturating_sub(self.dispensable) > earlier
+        self.reads_quorum != IsQuorum::No && self.settled.saturating_sub(self.dispensable) > earlier
     }
 
     /// Whether the commands beyond the first `earlier` settlements can reach the broker's limit.
     fn has_many_after(&self, earlier: u64, unconfirmed: u64) -> bool {
-        let settlements: u64 = self.sent.saturating_sub(earlier);
+        let settlements: u64 = self.settled.saturating_sub(earlier);
         let publishes: u64 = self.published.min(unconfirmed);
         settlements > NEVER_HELD_BACK || settlements.saturating_add(publishes) >= MAX_PENDING
     }
