@@ -330,26 +330,11 @@ impl<P: PublishData> Channel<P> {
         self.hold_for_next_commit_or_rollback();
     }
 
-    fn hold_for_next_commit_or_rollback(&mut self) {
-        if let Mode::Tx(transaction) = &mut self.mode
-            && !transaction.is_ending()
-            && self.rpcs.commits_and_rollbacks() > 0
-        {
-            transaction.start_ending();
-        }
-    }
-
     /// Whether a frame that is added now would fall into a transaction that the program has already ended. Frames are
     /// held back for one commit or rollback only.
     #[inline]
     pub(super) fn is_two_transactions_ahead(&self) -> bool {
         matches!(self.mode, Mode::Tx(_)) && self.rpcs.commits_and_rollbacks() > 1
-    }
-
-    /// Whether frames are held back until a commit or rollback has its reply.
-    #[inline]
-    fn is_ending_transaction(&self) -> bool {
-        matches!(&self.mode, Mode::Tx(transaction) if transaction.is_ending())
     }
 
     fn rpc<M: MethodFields>(&self, request: Option<RequestId>, method: &M, no_ack: bool) -> Rpc {

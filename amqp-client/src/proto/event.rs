@@ -104,10 +104,6 @@ impl<P> Events<P> {
         self.push_back(Event::Reply(request, Err(error)));
     }
 
-    pub(super) fn extend(&mut self, events: impl IntoIterator<Item = Event<P>>) {
-        self.other.extend(events);
-    }
-
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.settled.is_empty() && self.delivered.is_empty() && self.other.is_empty()

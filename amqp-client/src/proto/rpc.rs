@@ -32,7 +32,7 @@ pub(super) struct Rpc {
     pub(super) method: MethodId,
     /// The `no_ack` flag of a basic.consume or basic.get.
     pub(super) no_ack: bool,
-    /// Whether the method is a channel.flow whose reply only shows that no return is still to come.
+    /// Whether it waits for a flow-ok that only shows that no return is still to come.
     pub(super) is_round_trip: bool,
     /// The consumer's prefetch if the method is basic.consume, or the whole channel's prefetch if the method is
     /// basic.qos.
@@ -218,6 +218,14 @@ impl RpcQueue {
     /// Returns the method that has been sent and is waiting for its reply.
     pub(super) fn awaited(&self) -> Option<&Rpc> {
         self.queue.front().filter(|_| self.in_flight > 0)
+    }
+
+    /// Makes the awaited commit wait for a flow-ok. Returns `false` if none waits for commit-ok.
+    pub(super) fn start_round_trip_of_commit(&mut self) -> bool {
+        let awaited: Option<&mut Rpc> = self.queue.front_mut().filter(|_| self.in_flight > 0);
+        awaited.is_some_and(|rpc| {
+            rpc.method == MethodId::TX_COMMIT && !std::mem::replace(&mut rpc.is_round_trip, true)
+        })
     }
 
     /// Like [`awaited`](Self::awaited), unless that method has named another consumer tag.

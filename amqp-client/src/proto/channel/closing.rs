@@ -90,7 +90,7 @@ impl<P: PublishData> Channel<P> {
             || self.rpcs.has(|rpc| {
                 rpc.request.is_some() && (self.life == Life::Draining || rpc.moves_messages())
             })
-            || !self.deferred.is_empty()
+            || self.deferred.waits_for_request()
             || (needs_care && self.rpcs.has(Rpc::leads_to_requeues))
         {
             return Some(Wait::Reply);
@@ -173,10 +173,11 @@ impl<P: PublishData> Channel<P> {
 
     /// Whether a commit was sent, and has neither been answered nor timed out.
     fn awaits_commit_ok(&self) -> bool {
-        matches!(&self.mode, Mode::Tx(transaction) if !transaction.is_in_round_trip())
-            && self.rpcs.awaited().is_some_and(|rpc| {
-                rpc.method == MethodId::TX_COMMIT && rpc.deadline != Deadline::Missed
-            })
+        self.rpcs.awaited().is_some_and(|rpc| {
+            rpc.method == MethodId::TX_COMMIT
+                && !rpc.is_round_trip
+                && rpc.deadline != Deadline::Missed
+        })
     }
 
     fn send_close(&mut self, closed: &Closed, shared: &mut Shared<P>) {
@@ -350,8 +351,10 @@ impl<P: PublishData> Channel<P> {
     fn report_end(&mut self, closed: Arc<Closed>, shared: &mut Shared<P>) {
         let events = &mut shared.events;
         if let Mode::Tx(transaction) = &mut self.mode {
-            let returned = transaction.end().returned.into_iter();
-            events.extend(returned.map(|returned| Event::Returned(self.id, Box::new(returned))));
+            let (_, returns) = transaction.end();
+            for returned in returns {
+                events.push_back(Event::Returned(self.id, Box::new(returned)));
+            }
         }
         events.push_back(Event::ChannelClosed(self.id, closed, self.mode.counts()));
     }

@@ -209,8 +209,7 @@ impl<P: PublishData> Channel<P> {
             }
         });
         // While a transaction ends, its rollback may yet make earlier deliveries unsettled again.
-        let must_wait: bool = self.is_ending_transaction() || !self.deferred.is_empty();
-        match (how, multiple, must_wait) {
+        match (how, multiple, self.is_deferring()) {
             (Settle::Ack, false, false) if shared.joins_acks => {
                 self.ack_at_next_write(delivery_tag, shared)
             }

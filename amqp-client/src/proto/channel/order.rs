@@ -1,8 +1,14 @@
 //! Sends the frames of a channel in the order of the calls.
 //!
-//! A request is sent when the one before it has its reply. Publishes and no-wait methods do not
-//! overtake it meanwhile: they are *deferred*, and go out right behind it. Acks and answers to the
-//! server may overtake a request, but not what is deferred.
+//! | frames | wait for | in |
+//! |---|---|---|
+//! | a request | the reply to the one before it | `RpcQueue` |
+//! | a publish, a no-wait method | the requests before it to be sent | [`Deferred`] |
+//! | any method without a reply | the reply to a commit or rollback | [`Deferred`] |
+//! | single acks | the next write or frame, to be joined | `Acks` |
+//! | all, once they are in order | the end of a large body | `Backlog` |
+//!
+//! Acks and answers to the server may overtake a request, but not what is deferred.
 
 #![expect(
     clippy::arithmetic_side_effects,
@@ -27,7 +33,10 @@ use crate::proto::sent::Refusable;
 pub(super) struct Deferred {
     /// Each output, with the position of the last request that must be sent before it.
     outputs: VecDeque<(Position, Output)>,
-    /// The bytes of answers to the server that were added since `outputs` was last empty.
+    /// The frames that wait for commit-ok or rollback-ok, because RabbitMQ ends the connection if
+    /// it gets one before it has replied. Unlike `outputs`, a close neither awaits nor sends them.
+    after_transaction: Vec<u8>,
+    /// The bytes of answers to the server that were added during the present wait.
     reply_bytes: usize,
 }
 
@@ -45,8 +54,8 @@ enum Output {
 
 impl Deferred {
     #[inline]
-    pub(super) fn is_empty(&self) -> bool {
-        self.outputs.is_empty()
+    pub(super) fn waits_for_request(&self) -> bool {
+        !self.outputs.is_empty()
     }
 
     fn last(&self) -> Option<Position> {
@@ -78,6 +87,17 @@ impl<P: PublishData> Channel<P> {
         }
     }
 
+    /// Whether an ack or an answer to the server would be deferred.
+    #[inline]
+    pub(super) fn is_deferring(&self) -> bool {
+        self.is_ending_transaction() || self.deferred.waits_for_request()
+    }
+
+    #[inline]
+    fn is_ending_transaction(&self) -> bool {
+        matches!(&self.mode, Mode::Tx(transaction) if transaction.is_ending())
+    }
+
     /// Sends a method of the program that has no reply.
     pub(in crate::proto) fn send(&mut self, method: &impl MethodFields, shared: &mut Shared<P>) {
         self.sent.may_be_refused(Refusable::NoWaitMethods);
@@ -105,19 +125,33 @@ impl<P: PublishData> Channel<P> {
         self.send_acks(shared);
         self.sent.may_be_refused(Refusable::Responses);
         let number: u16 = self.id.number;
-        let held: Option<&mut Vec<u8>> = match &mut self.mode {
-            Mode::Tx(transaction) => {
-                transaction.sent(M::ID);
-                transaction.held()
-            }
-            Mode::Plain | Mode::Selecting(_) | Mode::Confirm(_) => None,
-        };
-        let put = |buf: &mut Vec<u8>| encode(number, method, buf);
-        match (held, request) {
-            (Some(held), _) => put(held),
-            (None, Some(request)) => self.deferred.add_frames(request, put),
-            (None, None) => shared.outgoing.frames(&mut self.backlog, put),
+        if let Mode::Tx(transaction) = &mut self.mode {
+            transaction.sent(M::ID);
         }
+        let put = |buf: &mut Vec<u8>| encode(number, method, buf);
+        match request {
+            _ if self.is_ending_transaction() => put(&mut self.deferred.after_transaction),
+            Some(request) => self.deferred.add_frames(request, put),
+            None => shared.outgoing.frames(&mut self.backlog, put),
+        }
+    }
+
+    /// Begins to defer frames for the next commit or rollback, unless an earlier one does that.
+    pub(super) fn hold_for_next_commit_or_rollback(&mut self) {
+        if let Mode::Tx(transaction) = &mut self.mode
+            && !transaction.is_ending()
+        {
+            self.deferred.reply_bytes = 0;
+            if self.rpcs.commits_and_rollbacks() > 0 {
+                transaction.start_ending();
+            }
+        }
+    }
+
+    pub(super) fn send_after_transaction(&mut self, shared: &mut Shared<P>) {
+        let frames: Vec<u8> = std::mem::take(&mut self.deferred.after_transaction);
+        self.write(Output::Frames(frames), shared);
+        self.hold_for_next_commit_or_rollback();
     }
 
     /// Sets the prefetch for a consumer that is started with no-wait.
@@ -162,16 +196,10 @@ impl<P: PublishData> Channel<P> {
         shared: &Shared<P>,
     ) -> Result<(), Violation> {
         let max: usize = shared.bounds.limits.held_reply_bytes;
-        let len: usize = frame::method_frame_len(answer);
-        let held: usize = match &mut self.mode {
-            Mode::Tx(transaction) if transaction.is_ending() => transaction.count_held_reply(len),
-            _ if self.deferred.is_empty() => 0,
-            _ => {
-                self.deferred.reply_bytes += len;
-                self.deferred.reply_bytes
-            }
-        };
-        match held > max {
+        if self.is_deferring() {
+            self.deferred.reply_bytes += frame::method_frame_len(answer);
+        }
+        match self.deferred.reply_bytes > max {
             true => Err(Violation::TooManyHeldReplies { max }),
             false => Ok(()),
         }
@@ -193,7 +221,7 @@ impl<P: PublishData> Channel<P> {
         } = rpc;
         self.send_acks(shared);
         // Its reply says nothing about what is deferred.
-        if self.deferred.is_empty() {
+        if !self.deferred.waits_for_request() {
             self.sent.request(method, is_alone);
         }
         match prefetch {
@@ -215,7 +243,7 @@ impl<P: PublishData> Channel<P> {
         self.send_deferred_before(self.rpcs.first_unsent(), shared);
     }
 
-    /// Sends all that is deferred, because a close no longer waits for the requests before it.
+    /// Sends all that is deferred behind requests, because a close no longer waits for them.
     pub(in crate::proto) fn send_all_deferred(&mut self, shared: &mut Shared<P>) {
         self.send_deferred_before(Position::MAX, shared);
     }
@@ -230,7 +258,7 @@ impl<P: PublishData> Channel<P> {
         {
             self.write(output, shared);
         }
-        if self.deferred.is_empty() {
+        if !self.is_deferring() {
             self.deferred = Deferred::default();
         }
     }

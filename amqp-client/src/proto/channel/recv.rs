@@ -1,7 +1,4 @@
 //! Handles the incoming frames of one channel.
-//!
-//! While a commit or rollback is unanswered, the channel buffers its outgoing frames instead of sending them. These
-//! buffered frames are called *held* frames.
 
 use amqp_codec::link::InputFrame;
 use amqp_codec::{Method, MethodId, basic, channel};
@@ -10,11 +7,12 @@ use bytes::Bytes;
 use super::life::{Past, Trigger, may_be_late};
 use super::{Channel, Mode, Select, Shared};
 use crate::error::Violation;
+use crate::outcome::Returned;
 use crate::proto::event::{Event, Reply};
 use crate::proto::methods::{connection_methods, plain_replies, sent_by_clients};
 use crate::proto::publishes::{PublishData, Publishes, Verdict};
 use crate::proto::rpc::Rpc;
-use crate::proto::transaction::{Ended, Transaction};
+use crate::proto::transaction::{Operations, Transaction};
 
 impl<P: PublishData> Channel<P> {
     pub(in crate::proto) fn recv_frame(
@@ -225,8 +223,8 @@ impl<P: PublishData> Channel<P> {
 
     pub(super) fn finish_commit(&mut self, shared: &mut Shared<P>) -> Result<(), Violation> {
         let rpc = self.take_answered_rpc(MethodId::TX_COMMIT_OK)?;
-        let Ended { returned, held, .. } = self.end_transaction();
-        self.send_held(&held, shared);
+        let (_, returned) = self.end_transaction();
+        self.send_after_transaction(shared);
         self.reply(&rpc, Reply::Committed(returned), shared);
         Ok(())
     }
@@ -237,46 +235,33 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
         let rpc = self.take_answered_rpc(method.id())?;
-        let Ended {
-            returned,
-            settled,
-            requeued,
-            held,
-            held_through,
-        } = self.end_transaction();
-        for delivery in settled {
+        let (undone, returned) = self.end_transaction();
+        for delivery in undone.settled {
             match &mut self.mode {
-                // The rollback has made this delivery unsettled. However, `send_held` below sends an ack or nack with
-                // `multiple`, which settles the delivery again as part of the next transaction.
-                Mode::Tx(next) if Some(delivery) <= held_through => next.settled(delivery, true),
+                // The rollback has made this delivery unsettled. However, a deferred ack or nack
+                // with `multiple` settles it again as part of the next transaction.
+                Mode::Tx(next) if next.covers(delivery) => next.settled(delivery, true),
                 Mode::Tx(_) | Mode::Plain | Mode::Selecting(_) | Mode::Confirm(_) => {
                     self.unsettled.restore(delivery)
                 }
             }
         }
-        // The client had requeued these deliveries because the program dropped them. The rollback has undone the
-        // requeues, so the client repeats them. The requeues must precede the held frames. Otherwise a held ack with
-        // `multiple` would ack these deliveries.
-        for delivery in requeued {
+        // The client had requeued these deliveries because the program dropped them, and the
+        // rollback has undone that. The new requeues must precede the deferred frames, or an ack
+        // with `multiple` among those would ack these deliveries.
+        for delivery in undone.requeued {
             self.requeue(delivery, shared);
         }
-        self.send_held(&held, shared);
+        self.send_after_transaction(shared);
         self.reply(&rpc, Reply::RolledBack(returned), shared);
         Ok(())
     }
 
-    fn end_transaction(&mut self) -> Ended {
+    fn end_transaction(&mut self) -> (Operations, Vec<Returned>) {
         let Mode::Tx(transaction) = &mut self.mode else {
-            return Ended::default();
+            return Default::default();
         };
         transaction.end()
-    }
-
-    fn send_held(&mut self, held: &[u8], shared: &mut Shared<P>) {
-        shared
-            .outgoing
-            .frames(&mut self.backlog, |buf| buf.extend_from_slice(held));
-        self.hold_for_next_commit_or_rollback();
     }
 
     fn recv_recover_ok(

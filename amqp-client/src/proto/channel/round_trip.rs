@@ -66,14 +66,13 @@ impl<P: PublishData> Channel<P> {
     /// awaited method, so its deadline and its errors still apply.
     pub(super) fn start_round_trip_after_commit(&mut self, shared: &mut Shared<P>) -> bool {
         let is_needed: bool = !shared.broker.returns_before_ack
-            && (self.rpcs.awaited()).is_some_and(|rpc| rpc.method == MethodId::TX_COMMIT)
-            && match &mut self.mode {
-                Mode::Tx(transaction) => transaction.start_round_trip(),
-                Mode::Plain | Mode::Selecting(_) | Mode::Confirm(_) => false,
-            };
+            && matches!(&self.mode, Mode::Tx(transaction) if transaction.may_get_returns())
+            && self.rpcs.start_round_trip_of_commit();
         if is_needed {
             let (number, flow): (u16, channel::Flow) = (self.id.number, self.unchanged_flow());
-            (shared.outgoing).frames(&mut self.backlog, |buf| encode(number, &flow, buf));
+            shared
+                .outgoing
+                .frames(&mut self.backlog, |buf| encode(number, &flow, buf));
         }
         is_needed
     }
@@ -83,7 +82,8 @@ impl<P: PublishData> Channel<P> {
         method: &Method<'_>,
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
-        if matches!(&self.mode, Mode::Tx(transaction) if transaction.is_in_round_trip()) {
+        let is_committed = |rpc: &Rpc| rpc.method == MethodId::TX_COMMIT && rpc.is_round_trip;
+        if self.rpcs.awaited().is_some_and(is_committed) {
             return self.finish_commit(shared);
         }
         let rpc: Rpc = self.take_answered_rpc(method.id())?;
