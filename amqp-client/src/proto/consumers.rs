@@ -46,7 +46,8 @@ pub(super) struct Consumer {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Life {
     /// The consumer is still a part of its request, because consume-ok may yet give it its tag.
-    Starting,
+    /// It has an id if the program holds it already, and does not wait for the reply.
+    Starting(Option<ConsumerId>),
     Active(ConsumerId),
     /// The program takes no more deliveries, and cancel-ok has not arrived.
     Cancelling,
@@ -54,8 +55,8 @@ enum Life {
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Trigger {
-    /// Has no id if the request was abandoned.
+pub(super) enum Trigger {
+    /// Has the id for the caller that waits for the reply, if there is one.
     ConsumeOk(Option<ConsumerId>),
     Dropped,
     CancelOk,
@@ -74,10 +75,11 @@ pub(super) enum Source {
 impl Life {
     fn next(self, trigger: Trigger) -> Life {
         match (self, trigger) {
-            (Life::Starting, Trigger::ConsumeOk(Some(id))) => Life::Active(id),
-            (Life::Starting, Trigger::ConsumeOk(None)) | (Life::Active(_), Trigger::Dropped) => {
-                Life::Cancelling
+            (Life::Starting(held), Trigger::ConsumeOk(awaited)) => {
+                awaited.or(held).map_or(Life::Cancelling, Life::Active)
             }
+            (Life::Starting(_), Trigger::Dropped) => Life::Starting(None),
+            (Life::Active(_), Trigger::Dropped) => Life::Cancelling,
             (Life::Active(_) | Life::Cancelling, Trigger::CancelOk) => Life::Ended,
             (_, Trigger::ConsumeOk(_) | Trigger::Dropped | Trigger::CancelOk) => self,
         }
@@ -85,9 +87,13 @@ impl Life {
 }
 
 impl Consumer {
-    pub(super) fn new(consume: &basic::Consume<'_>, is_quorum: IsQuorum) -> Self {
+    pub(super) fn new(
+        consume: &basic::Consume<'_>,
+        id: Option<ConsumerId>,
+        is_quorum: IsQuorum,
+    ) -> Self {
         Consumer {
-            life: Life::Starting,
+            life: Life::Starting(id),
             needs_acks: !consume.no_ack,
             source: match consume.arguments.get(STREAM_OFFSET) {
                 Some(_) => Source::Stream,
@@ -97,7 +103,7 @@ impl Consumer {
         }
     }
 
-    fn after(self, trigger: Trigger) -> Self {
+    pub(super) fn after(self, trigger: Trigger) -> Self {
         let life: Life = self.life.next(trigger);
         Consumer { life, ..self }
     }
@@ -106,7 +112,8 @@ impl Consumer {
     pub(super) fn id(&self) -> Option<ConsumerId> {
         match self.life {
             Life::Active(id) => Some(id),
-            Life::Starting | Life::Cancelling | Life::Ended => None,
+            Life::Starting(id) => id,
+            Life::Cancelling | Life::Ended => None,
         }
     }
 
@@ -114,7 +121,7 @@ impl Consumer {
     #[inline]
     pub(super) fn recipient(&self) -> Recipient {
         match self.life {
-            Life::Starting => Recipient::Undecided,
+            Life::Starting(_) => Recipient::Undecided,
             Life::Active(id) => Recipient::Consumer {
                 id,
                 is_first: self.source == Source::Unknown,
@@ -125,7 +132,7 @@ impl Consumer {
 }
 
 impl Consumers {
-    /// Registers a new consumer. `id` is `None` if the program has already dropped it.
+    /// Registers a new consumer. `id` is that of [`Trigger::ConsumeOk`].
     pub(super) fn start(&mut self, tag: ShortStr<'static>, new: Consumer, id: Option<ConsumerId>) {
         self.by_tag.insert(tag, new.after(Trigger::ConsumeOk(id)));
     }

@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use amqp_codec::{MethodId, ShortStr};
 
-use super::consumers::{Consumer, Source};
+use super::consumers::{Consumer, Source, Trigger};
 use super::ids::{ConsumerId, RequestId};
 use super::queue_types::IsQuorum;
 
@@ -41,8 +41,6 @@ pub(super) struct Rpc {
     pub(super) consumer_tag: ShortStr<'static>,
     /// The consumer that a basic.consume starts.
     pub(super) consumer: Option<Consumer>,
-    /// The id of that consumer, if the program has it already and does not wait for the reply.
-    pub(super) no_wait_id: Option<ConsumerId>,
     /// What the reply to a queue.declare proves about its queue.
     pub(super) declares: Option<IsQuorum>,
     pub(super) position: Position,
@@ -61,7 +59,6 @@ impl Rpc {
             prefetch: None,
             consumer_tag: ShortStr::EMPTY,
             consumer: None,
-            no_wait_id: None,
             declares: None,
             position: 0,
             frame,
@@ -71,7 +68,7 @@ impl Rpc {
 
     /// Whether the program has asked for the method, and has not given it up.
     pub(super) fn is_wanted(&self) -> bool {
-        self.request.is_some() || self.no_wait_id.is_some()
+        self.request.is_some() || self.consumer.as_ref().and_then(Consumer::id).is_some()
     }
 
     /// Whether only the reply tells what became of messages: that of a commit, or of a get without acks.
@@ -254,8 +251,9 @@ impl RpcQueue {
 
     /// Records that the program has dropped a no-wait consumer, if that has not started yet.
     pub(super) fn forget_consumer(&mut self, id: ConsumerId) {
-        for rpc in &mut self.queue {
-            rpc.no_wait_id.take_if(|own| *own == id);
+        let mut starting = self.queue.iter_mut().flat_map(|rpc| &mut rpc.consumer);
+        if let Some(consumer) = starting.find(|consumer| consumer.id() == Some(id)) {
+            *consumer = consumer.after(Trigger::Dropped);
         }
     }
 

@@ -23,17 +23,22 @@ impl<P: PublishData> Channel<P> {
         prefetch: Option<u16>,
         shared: &mut Shared<P>,
     ) {
-        let consumer: Consumer = self.new_consumer(consume, shared);
+        let consumer: Consumer = self.new_consumer(consume, None, shared);
         let rpc: Rpc = self.consume_rpc(Some(request), consume, consumer, prefetch);
         self.queue(rpc, shared);
     }
 
-    fn new_consumer(&mut self, consume: &basic::Consume<'_>, shared: &Shared<P>) -> Consumer {
+    fn new_consumer(
+        &mut self,
+        consume: &basic::Consume<'_>,
+        id: Option<ConsumerId>,
+        shared: &Shared<P>,
+    ) -> Consumer {
         let is_quorum: IsQuorum = shared.queue_types.is_quorum(&consume.queue);
         if !consume.no_ack {
             self.sent.read_from(&consume.queue, is_quorum);
         }
-        Consumer::new(consume, is_quorum)
+        Consumer::new(consume, id, is_quorum)
     }
 
     fn consume_rpc(
@@ -64,16 +69,15 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) {
         let tag = consume.consumer_tag.clone().into_owned();
-        let consumer: Consumer = self.new_consumer(consume, shared);
+        let consumer: Consumer = self.new_consumer(consume, Some(id), shared);
         // Only a consume-ok separates its deliveries from those of an earlier consumer with the tag.
         if self.consumers.ended(tag.as_bytes()).is_some()
             || self.rpcs.last_for_consumer(&tag).is_some()
         {
-            let mut rpc: Rpc = self.consume_rpc(None, consume, consumer, prefetch);
-            rpc.no_wait_id = Some(id);
+            let rpc: Rpc = self.consume_rpc(None, consume, consumer, prefetch);
             return self.queue(rpc, shared);
         }
-        self.consumers.start(tag, consumer, Some(id));
+        self.consumers.start(tag, consumer, None);
         self.send_prefetch(prefetch, shared);
         self.send(consume, shared);
     }

@@ -176,7 +176,6 @@ impl<P: PublishData> Channel<P> {
         let Some(&Rpc {
             consumer: Some(consumer),
             request,
-            no_wait_id,
             ..
         }) = rpc
         else {
@@ -186,14 +185,14 @@ impl<P: PublishData> Channel<P> {
                 false => Err(self.unexpected(method.id())),
             };
         };
-        let id: Option<ConsumerId> = request.map(ConsumerId).or(no_wait_id);
+        let id: Option<ConsumerId> = request.map(ConsumerId);
         self.consumers.start(tag.clone(), consumer, id);
         let early: Early = *self.early.take().unwrap_or_default();
         let is_cancelled: bool = early.cancelled.as_ref() == Some(&tag);
         // The request stays in the queue meanwhile, so that a violation fails it.
         self.hand_out_early(early, &tag, shared)?;
         let rpc: Rpc = self.take_answered_rpc(method.id())?;
-        if id.is_none() {
+        if !rpc.is_wanted() {
             self.rpcs.push_first(self.cancel_rpc(None, tag.clone()));
         }
         self.reply_as_is(&rpc, method, shared);
