@@ -230,20 +230,10 @@ impl Consumer {
     pub(super) async fn start(core: &Arc<ChannelCore>, consume: Consume) -> Result<Self, Error> {
         let method = consume.method()?;
         let bounds = consume.bounds();
-        let prefetch = bounds.prefetch;
-        let send = |view: &mut View<'_>, request| view.consume(request, method, prefetch);
+        let send = |view: &mut View<'_>, request| view.consume(request, method, bounds.prefetch);
         let taken = DeliveryBatch::default();
         let (id, call) = core.start_consumer(send, &bounds, &taken)?;
-        let mut consumer = Consumer {
-            core: core.clone(),
-            id,
-            tag: ShortStr::default(),
-            queue: method.queue.clone(),
-            taken,
-            cancelled_by_server: false,
-            on_drop: consume.on_drop(),
-            prefetch_left: prefetch.unwrap_or(0),
-        };
+        let mut consumer = Consumer::new(core, id, taken, &consume);
         // If the call fails or this future is dropped, `Consumer::drop` cancels the consumer on the server.
         let ok = call.reply::<basic::Consume>().await?;
         consumer.tag = ok.consumer_tag;
@@ -256,20 +246,28 @@ impl Consumer {
     ) -> Result<Self, UsageError> {
         let method = consume.method()?;
         let bounds = consume.bounds();
-        let prefetch = bounds.prefetch;
-        let send = |view: &mut View<'_>, id| view.consume_no_wait(id, method, prefetch);
+        let send = |view: &mut View<'_>, id| view.consume_no_wait(id, method, bounds.prefetch);
         let taken = DeliveryBatch::default();
         let id = core.start_consumer_no_wait(send, &bounds, &taken)?;
-        Ok(Consumer {
+        Ok(Consumer::new(core, id, taken, &consume))
+    }
+
+    fn new(
+        core: &Arc<ChannelCore>,
+        id: ConsumerId,
+        taken: DeliveryBatch,
+        consume: &Consume,
+    ) -> Self {
+        Consumer {
             core: core.clone(),
             id,
-            tag: method.consumer_tag.clone(),
-            queue: method.queue.clone(),
+            tag: consume.method.consumer_tag.clone(),
+            queue: consume.method.queue.clone(),
             taken,
             cancelled_by_server: false,
             on_drop: consume.on_drop(),
-            prefetch_left: prefetch.unwrap_or(0),
-        })
+            prefetch_left: consume.bounds().prefetch.unwrap_or(0),
+        }
     }
 
     /// The consumer tag.

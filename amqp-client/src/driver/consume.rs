@@ -8,7 +8,7 @@ use tracing::{Instrument, Level};
 use super::call::Call;
 use super::event::Event;
 use super::handle::{ChannelCore, View};
-use super::state::{Bounds, ConsumerEnd, DeliveryBatch, State, Unread};
+use super::state::{Bounds, ConsumerEnd, DeliveryBatch, State};
 use super::trace;
 use crate::error::{Error, MessageTooLarge, UsageError};
 use crate::outcome::UnknownReason;
@@ -136,59 +136,8 @@ impl ChannelCore {
         self.shared().with(|state| state.drop_consumer(consumer));
     }
 
-    pub(crate) fn poll_unread(
-        &self,
-        consumer: ConsumerId,
-        count: usize,
-        cx: &mut Context<'_>,
-    ) -> Poll<Result<(), ConsumerEnd>> {
-        self.shared().poll(cx, |state, wakeup| {
-            state.poll_unread(consumer, count, wakeup)
-        })
-    }
-
-    pub(crate) fn is_consumer_active(&self, consumer: ConsumerId) -> bool {
-        self.shared()
-            .read(|state| state.is_consumer_active(consumer))
-    }
-
-    pub(crate) fn unread(&self, consumer: ConsumerId) -> Unread {
-        self.shared().read(|state| state.unread(consumer))
-    }
-
-    pub(crate) fn peek<R>(&self, consumer: ConsumerId, read: fn(&Delivery) -> R) -> Option<R> {
-        self.shared().read(|state| state.peek(consumer, read))
-    }
-
-    pub(crate) fn stalls(&self, consumer: ConsumerId) -> bool {
-        self.shared().read(|state| state.stalls(consumer))
-    }
-
-    pub(crate) fn poll_stalled(&self, consumer: ConsumerId, cx: &mut Context<'_>) -> Poll<()> {
-        self.shared()
-            .poll(cx, |state, wakeup| state.poll_stalled(consumer, wakeup))
-    }
-
-    pub(crate) fn has_others_waiting(&self, consumer: ConsumerId) -> bool {
-        self.shared()
-            .read(|state| state.has_others_waiting(consumer))
-    }
-
-    pub(crate) fn requeue_overflow(&self, consumer: ConsumerId) {
-        self.shared().with(|state| state.requeue_overflow(consumer));
-    }
-
     pub(crate) fn why_unconfirmed(&self) -> UnknownReason {
         self.shared().read(State::why_unconfirmed)
-    }
-
-    pub(crate) fn stop_reading(&self, consumer: ConsumerId) -> bool {
-        self.shared().with(|state| state.stop_reading(consumer))
-    }
-
-    pub(crate) fn deliver_again(&self, consumer: ConsumerId, copy: Delivery) -> bool {
-        self.shared()
-            .with(|state| state.deliver_again(consumer, copy))
     }
 
     pub(crate) fn give_back(&self, consumer: ConsumerId) {

@@ -48,8 +48,7 @@ impl ConnectionCore {
     pub(crate) fn start_close(&self, code: ReplyCode, text: ShortStr<'static>) {
         let now = tokio::time::Instant::now().into_std();
         self.shared.with(|state| {
-            state.cancel_all_before_close();
-            state.raise_all_consumer_budgets();
+            state.prepare_for_close();
             state.conn.close(now, code, text);
         });
     }

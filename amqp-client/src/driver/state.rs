@@ -30,7 +30,7 @@ pub use self::overflow::Overflow;
 pub(crate) use self::publishes::OutcomeWaker;
 use self::requests::RequestSlot;
 use self::returns::{ReturnTotals, ReturnsQueue};
-use self::waiting::{EndWaiters, RoomWaiters, SettleWaiters};
+use self::waiting::{Queue, RoomWaiters};
 pub(crate) use self::watch::Unread;
 use super::discards::Discards;
 use super::event::Event;
@@ -259,10 +259,10 @@ struct ChannelSlot {
     final_counts: Counts,
     /// Publishes that wait for room.
     room: RoomWaiters,
-    /// Calls that wait for all confirms.
-    settling: SettleWaiters,
+    /// Calls that wait until all publishes up to a sequence number have an outcome.
+    settling: Queue<PublishSeq>,
     /// Calls that wait for the end of the channel.
-    ending: EndWaiters,
+    ending: Queue<()>,
     consumers: Vec<ConsumerId>,
     returns: ReturnsQueue,
 }
@@ -453,8 +453,8 @@ impl State {
             closed: None,
             final_counts: Counts::default(),
             room: RoomWaiters::default(),
-            settling: SettleWaiters::default(),
-            ending: EndWaiters::default(),
+            settling: Queue::default(),
+            ending: Queue::default(),
             consumers: Vec::new(),
             returns: ReturnsQueue::default(),
         });
@@ -497,7 +497,7 @@ impl State {
         let channel = &mut self.channels[slot];
         channel.closed = Some(closed.clone());
         channel.final_counts = counts;
-        channel.room.wake_all(&mut self.later);
+        channel.room.queue.wake_all(&mut self.later);
         channel.settling.wake_all(&mut self.later);
         channel.ending.wake_all(&mut self.later);
         channel.returns.waiting.wake_all(&mut self.later);

@@ -11,7 +11,7 @@ impl Consumer {
     /// Waits until `count` deliveries are unread. Fails if the consumer has ended. Only one future may wait at a time,
     /// and only while nobody reads.
     pub(crate) async fn wait_for_unread(&self, count: usize) -> Result<(), ConsumerEnd> {
-        poll_fn(|cx| self.core.poll_unread(self.id, count, cx)).await
+        poll_fn(|cx| self.core.shared().poll_unread(self.id, count, cx)).await
     }
 
     /// Waits until the consumer gets no more deliveries. Only one future may wait at a time.
@@ -21,7 +21,7 @@ impl Consumer {
     }
 
     pub(crate) fn is_active(&self) -> bool {
-        self.core.is_consumer_active(self.id)
+        self.core.shared().is_consumer_active(self.id)
     }
 
     /// Whether the server may have requeued the deliveries, with the end of the channel or before a cancel.
@@ -30,38 +30,38 @@ impl Consumer {
     }
 
     pub(crate) fn unread(&self) -> Unread {
-        self.core.unread(self.id)
+        self.core.shared().unread(self.id)
     }
 
     /// Looks at the next delivery. `read` runs under the connection's lock.
     pub(crate) fn peek<R>(&self, read: fn(&proto::Delivery) -> R) -> Option<R> {
-        self.core.peek(self.id, read)
+        self.core.shared().peek(self.id, read)
     }
 
     /// Whether the consumer's full buffer keeps the connection from being read.
     pub(crate) fn stalls(&self) -> bool {
-        self.core.stalls(self.id)
+        self.core.shared().stalls(self.id)
     }
 
     /// Waits until the consumer [stalls](Self::stalls). The same task may also wait for its end.
     pub(crate) async fn stalled(&self) {
-        poll_fn(|cx| self.core.poll_stalled(self.id, cx)).await;
+        poll_fn(|cx| self.core.shared().poll_stalled(self.id, cx)).await;
     }
 
     /// Whether another consumer or a call needs the connection too.
     pub(crate) fn holds_up_others(&self) -> bool {
-        self.core.has_others_waiting(self.id)
+        self.core.shared().has_others_waiting(self.id)
     }
 
     /// Once the buffer of this cancelled consumer is full, requeues all that follows.
     pub(crate) fn requeue_overflow(&self) {
-        self.core.requeue_overflow(self.id);
+        self.core.shared().requeue_overflow(self.id);
     }
 
     /// Cancels a consumer that nobody reads any more, once. Whenever its buffer is full, that is
     /// emptied, so that cancel-ok can arrive.
     pub(crate) fn stop(&self) {
-        if self.core.stop_reading(self.id) {
+        if self.core.shared().stop_reading(self.id) {
             // This fails only if the channel has ended, and the consumer with it.
             let _ = self.start_cancel();
         }
@@ -90,7 +90,9 @@ impl Consumer {
     /// Makes an unsettled delivery an unread one again, without the broker. Returns `false` if the
     /// consumer has ended.
     pub(crate) fn deliver_again(&self, delivery: &proto::Delivery) -> bool {
-        self.core.deliver_again(self.id, delivery.to_redelivered())
+        self.core
+            .shared()
+            .deliver_again(self.id, delivery.to_redelivered())
     }
 
     /// Requeues the unread deliveries that need an ack.

@@ -194,12 +194,4 @@ impl State {
             self.stall_no_more(consumer, WhenFull::CloseChannel);
         }
     }
-
-    /// Raises the budgets of all consumers of a connection that is about to close.
-    pub(in crate::driver) fn raise_all_consumer_budgets(&mut self) {
-        let slots: Vec<usize> = self.channels.iter().map(|(slot, _)| slot).collect();
-        for slot in slots {
-            self.raise_consumer_budgets(slot);
-        }
-    }
 }

@@ -65,10 +65,12 @@ impl State {
         }
     }
 
-    pub(in crate::driver) fn cancel_all_before_close(&mut self) {
+    /// Prepares the consumers of all channels for the close of the connection.
+    pub(in crate::driver) fn prepare_for_close(&mut self) {
         let slots: Vec<usize> = self.channels.iter().map(|(slot, _)| slot).collect();
         for slot in slots {
             self.cancel_before_close(slot);
+            self.raise_consumer_budgets(slot);
         }
     }
 

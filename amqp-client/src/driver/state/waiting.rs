@@ -67,7 +67,7 @@ impl<T> Queue<T> {
 /// publish would take twice the CPU time.
 #[derive(Default)]
 pub(super) struct RoomWaiters {
-    queue: Queue<RoomNeeded>,
+    pub(super) queue: Queue<RoomNeeded>,
     /// The number of futures that earlier waves have woken. The next wave wakes up to `max(woken, FIRST_WAVE)` futures.
     /// `woken` is reset to 0 when a wave finds no more futures that can publish.
     woken: usize,
@@ -75,32 +75,6 @@ pub(super) struct RoomWaiters {
 
 /// The number of futures that the first wave wakes.
 const FIRST_WAVE: usize = 8;
-
-impl RoomWaiters {
-    pub(super) fn wake_all(&mut self, later: &mut Later) {
-        self.queue.wake_all(later);
-    }
-}
-
-/// Calls that wait until all publishes up to a given sequence number have an outcome.
-#[derive(Default)]
-pub(super) struct SettleWaiters(Queue<PublishSeq>);
-
-impl SettleWaiters {
-    pub(super) fn wake_all(&mut self, later: &mut Later) {
-        self.0.wake_all(later);
-    }
-}
-
-/// Calls that wait for the end of the channel.
-#[derive(Default)]
-pub(super) struct EndWaiters(Queue<()>);
-
-impl EndWaiters {
-    pub(super) fn wake_all(&mut self, later: &mut Later) {
-        self.0.wake_all(later);
-    }
-}
 
 impl State {
     /// Returns `Ready` when the channel has room for the message, or when the publish can never succeed. On `Pending`,
@@ -142,13 +116,13 @@ impl State {
         if channel.closed.is_some() || self.conn.settled_through(channel.id, seq) {
             return Poll::Ready(());
         }
-        channel.settling.0.add(key, seq, wakeup, &mut self.later);
+        channel.settling.add(key, seq, wakeup, &mut self.later);
         self.mark_awaited(slot);
         Poll::Pending
     }
 
     pub(in crate::driver) fn forget_settled(&mut self, slot: usize, key: u64) {
-        let settling = &mut self.channels[slot].settling.0;
+        let settling = &mut self.channels[slot].settling;
         settling.remove(key, &mut self.later);
     }
 
@@ -164,12 +138,12 @@ impl State {
         if let Some(closed) = &channel.closed {
             return Poll::Ready(closed.clone());
         }
-        channel.ending.0.add(key, (), wakeup, &mut self.later);
+        channel.ending.add(key, (), wakeup, &mut self.later);
         Poll::Pending
     }
 
     pub(in crate::driver) fn forget_end(&mut self, slot: usize, key: u64) {
-        let ending = &mut self.channels[slot].ending.0;
+        let ending = &mut self.channels[slot].ending;
         ending.remove(key, &mut self.later);
     }
 
@@ -202,7 +176,7 @@ impl State {
             self.wake_settled(*slot);
             let channel = &self.channels[*slot];
             let waiting = &channel.room.queue.waiting;
-            !(waiting.is_empty() && channel.settling.0.waiting.is_empty())
+            !(waiting.is_empty() && channel.settling.waiting.is_empty())
         });
         self.awaited = awaited;
         has_more_to_wake
@@ -241,7 +215,7 @@ impl State {
         } = self;
         let channel = &mut channels[slot];
         let id = channel.id;
-        channel.settling.0.waiting.retain(|_, (seq, waker)| {
+        channel.settling.waiting.retain(|_, (seq, waker)| {
             let settled = conn.settled_through(id, *seq);
             if settled {
                 later.wake(waker.take());

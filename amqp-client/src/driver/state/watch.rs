@@ -1,10 +1,9 @@
 //! The view of a consumer for a task that does not read its deliveries.
 
-use std::task::Poll;
+use std::task::{Context, Poll};
 
 use super::overflow::WhenFull;
-use super::{ConsumerEnd, State};
-use crate::driver::later::Wakeup;
+use super::{ConsumerEnd, Shared};
 use crate::proto::{ConsumerId, Delivery};
 
 /// The deliveries of a consumer that the program has not read.
@@ -17,87 +16,90 @@ pub(crate) struct Unread {
     pub(crate) stalled_at: Option<usize>,
 }
 
-impl State {
-    pub(in crate::driver) fn is_consumer_active(&self, consumer: ConsumerId) -> bool {
-        let slot = self.consumers.get(&consumer);
+impl Shared {
+    pub(crate) fn is_consumer_active(&self, consumer: ConsumerId) -> bool {
+        let state = self.state.lock();
+        let slot = state.consumers.get(&consumer);
         slot.is_some_and(|slot| slot.end.is_none())
     }
 
-    pub(in crate::driver) fn stalls(&self, consumer: ConsumerId) -> bool {
-        self.stalling.contains(&consumer)
+    pub(crate) fn stalls(&self, consumer: ConsumerId) -> bool {
+        self.read(|state| state.stalling.contains(&consumer))
     }
 
-    pub(in crate::driver) fn poll_stalled(
-        &mut self,
-        consumer: ConsumerId,
-        wakeup: &mut Wakeup<'_>,
-    ) -> Poll<()> {
-        if self.stalls(consumer) {
-            return Poll::Ready(());
-        }
-        if let Some(slot) = self.consumers.get_mut(&consumer) {
-            wakeup.store(&mut slot.watcher, &mut self.later);
-        }
-        Poll::Pending
+    pub(crate) fn poll_stalled(&self, consumer: ConsumerId, cx: &mut Context<'_>) -> Poll<()> {
+        self.poll(cx, |state, wakeup| {
+            if state.stalling.contains(&consumer) {
+                return Poll::Ready(());
+            }
+            if let Some(slot) = state.consumers.get_mut(&consumer) {
+                wakeup.store(&mut slot.watcher, &mut state.later);
+            }
+            Poll::Pending
+        })
     }
 
     /// Whether a call waits for its reply, or another consumer for deliveries.
-    pub(in crate::driver) fn has_others_waiting(&self, consumer: ConsumerId) -> bool {
-        let mut consumers = self.consumers.iter();
-        !self.requests.is_empty()
+    pub(crate) fn has_others_waiting(&self, consumer: ConsumerId) -> bool {
+        let state = self.state.lock();
+        let mut consumers = state.consumers.iter();
+        !state.requests.is_empty()
             || consumers.any(|(id, slot)| *id != consumer && slot.end.is_none())
     }
 
-    pub(in crate::driver) fn requeue_overflow(&mut self, consumer: ConsumerId) {
-        self.stall_no_more(consumer, WhenFull::RequeueTheRest);
+    pub(crate) fn requeue_overflow(&self, consumer: ConsumerId) {
+        self.with(|state| state.stall_no_more(consumer, WhenFull::RequeueTheRest));
     }
 
     /// Records that nobody reads the consumer any more. Returns `false` if that was known.
-    pub(in crate::driver) fn stop_reading(&mut self, consumer: ConsumerId) -> bool {
-        let slot = self.consumers.get(&consumer);
-        let is_news: bool = slot.is_some_and(|slot| slot.when_full != WhenFull::Empty);
-        self.stall_no_more(consumer, WhenFull::Empty);
-        is_news
+    pub(crate) fn stop_reading(&self, consumer: ConsumerId) -> bool {
+        self.with(|state| {
+            let slot = state.consumers.get(&consumer);
+            let is_news: bool = slot.is_some_and(|slot| slot.when_full != WhenFull::Empty);
+            state.stall_no_more(consumer, WhenFull::Empty);
+            is_news
+        })
     }
 
     /// Puts a delivery back into the buffer. Returns `false` if the consumer has ended.
-    pub(in crate::driver) fn deliver_again(
-        &mut self,
-        consumer: ConsumerId,
-        copy: Delivery,
-    ) -> bool {
-        let slot = self.consumers.get_mut(&consumer);
-        let Some(slot) = slot.filter(|slot| slot.end.is_none()) else {
-            return false;
-        };
-        // The delivery may be that of an earlier consumer, and so come on top of the prefetch limit.
-        slot.handed_back += 1;
-        self.delivered(consumer, [copy]);
-        true
+    pub(crate) fn deliver_again(&self, consumer: ConsumerId, copy: Delivery) -> bool {
+        self.with(|state| {
+            let slot = state.consumers.get_mut(&consumer);
+            let Some(slot) = slot.filter(|slot| slot.end.is_none()) else {
+                return false;
+            };
+            // It may be that of an earlier consumer, and so come on top of the prefetch limit.
+            slot.handed_back += 1;
+            state.delivered(consumer, [copy]);
+            true
+        })
     }
 
-    pub(in crate::driver) fn poll_unread(
-        &mut self,
+    pub(crate) fn poll_unread(
+        &self,
         consumer: ConsumerId,
         count: usize,
-        wakeup: &mut Wakeup<'_>,
+        cx: &mut Context<'_>,
     ) -> Poll<Result<(), ConsumerEnd>> {
-        let Some(slot) = self.consumers.get_mut(&consumer) else {
-            return Poll::Ready(Err(ConsumerEnd::Cancelled));
-        };
-        slot.watched_len = count.saturating_sub(slot.taken.lock().len());
-        if slot.queue.len() >= slot.watched_len {
-            return Poll::Ready(Ok(()));
-        }
-        if let Some(end) = &slot.end {
-            return Poll::Ready(Err(end.clone()));
-        }
-        wakeup.store(&mut slot.watcher, &mut self.later);
-        Poll::Pending
+        self.poll(cx, |state, wakeup| {
+            let Some(slot) = state.consumers.get_mut(&consumer) else {
+                return Poll::Ready(Err(ConsumerEnd::Cancelled));
+            };
+            slot.watched_len = count.saturating_sub(slot.taken.lock().len());
+            if slot.queue.len() >= slot.watched_len {
+                return Poll::Ready(Ok(()));
+            }
+            if let Some(end) = &slot.end {
+                return Poll::Ready(Err(end.clone()));
+            }
+            wakeup.store(&mut slot.watcher, &mut state.later);
+            Poll::Pending
+        })
     }
 
-    pub(in crate::driver) fn unread(&self, consumer: ConsumerId) -> Unread {
-        let Some(slot) = self.consumers.get(&consumer) else {
+    pub(crate) fn unread(&self, consumer: ConsumerId) -> Unread {
+        let state = self.state.lock();
+        let Some(slot) = state.consumers.get(&consumer) else {
             return Unread::default();
         };
         let taken = slot.taken.lock();
@@ -112,12 +114,9 @@ impl State {
         }
     }
 
-    pub(in crate::driver) fn peek<R>(
-        &self,
-        consumer: ConsumerId,
-        read: fn(&Delivery) -> R,
-    ) -> Option<R> {
-        let slot = self.consumers.get(&consumer)?;
+    pub(crate) fn peek<R>(&self, consumer: ConsumerId, read: fn(&Delivery) -> R) -> Option<R> {
+        let state = self.state.lock();
+        let slot = state.consumers.get(&consumer)?;
         slot.taken.lock().front().or(slot.queue.front()).map(read)
     }
 }
