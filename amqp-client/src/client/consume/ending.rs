@@ -16,7 +16,8 @@ use tokio::time::timeout;
 
 use super::delivery_limit;
 use super::feed::{Feed, Source};
-use super::life::{Cause, Life, Phase, Trigger};
+use super::life::SubscriptionPhase::{Ended, Released, Stopping};
+use super::life::{Cause, Life, Trigger};
 use super::state::ConsumeState;
 use crate::api::Consumer;
 use crate::client::topology::description::QueueFacts;
@@ -94,7 +95,7 @@ pub(super) async fn delay_close(
 
 /// Keeps the messages that are too large from coming again, for as long as the subscription consumes.
 async fn keep_too_large(source: &Source) {
-    let is_released = |life: &Life| matches!(life.phase(), Phase::Released(_) | Phase::Ended(_));
+    let is_released = |life: &Life| matches!(life.phase(), Released(_) | Ended(_));
     if source
         .feed
         .read(|life| life.window.may_keep_channel(source.key))
@@ -112,7 +113,7 @@ async fn keep_too_large(source: &Source) {
 pub(super) async fn wait_for_dropped(shared: &ConsumeState, queue: &ShortStr<'_>) {
     let released = async {
         for feed in shared.subscriptions.of(queue) {
-            feed.wait_for(|life| life.phase() != Phase::Stopping(Cause::Dropped))
+            feed.wait_for(|life| life.phase() != Stopping(Cause::Dropped))
                 .await;
         }
     };

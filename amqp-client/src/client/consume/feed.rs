@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 pub(super) use self::source::{Inlet, Source};
-use super::life::{Cause, Life, Phase, Trigger, Wake};
+use super::life::{Cause, Life, SubscriptionPhase, Trigger, Wake};
 use crate::api::{Consume, Consumer};
 use crate::error::{Closed, Error};
 
@@ -93,7 +93,7 @@ impl Feed {
         read(&self.locked.lock().life)
     }
 
-    pub(super) fn phase(&self) -> Phase {
+    pub(super) fn phase(&self) -> SubscriptionPhase {
         self.read(Life::phase)
     }
 
@@ -134,7 +134,7 @@ impl Feed {
             interruption,
             ..
         } = &mut *locked;
-        if life.phase().cause().is_some() {
+        if life.has_stopped() {
             return Next::End;
         }
         match (interruption.take(), source) {
@@ -233,19 +233,18 @@ impl Feed {
     /// Waits until the subscription has tried to consume on this session, or will not try soon.
     pub(in crate::client) async fn tried(&self, session: u64) {
         let has_tried = |life: &Life| life.tried_session.is_none_or(|tried| tried >= session);
-        self.wait_for(|life| life.phase().cause().is_some() || has_tried(life))
+        self.wait_for(|life| life.has_stopped() || has_tried(life))
             .await;
     }
 
     /// Whether the application expects deliveries, but has no consumer that can get them.
     pub(in crate::client) fn lacks_consumer(&self) -> bool {
+        use SubscriptionPhase::*;
         match self.phase() {
-            Phase::Starting | Phase::Filling | Phase::Changing | Phase::HandingOver => false,
-            Phase::Checking | Phase::Active => !self.has_consumer(),
-            Phase::Waiting | Phase::Emptying | Phase::Resuming => true,
-            Phase::Stopping(cause) | Phase::Released(cause) | Phase::Ended(cause) => {
-                cause == Cause::Failed
-            }
+            Starting | Filling | Changing | HandingOver => false,
+            Checking | Active => !self.has_consumer(),
+            Waiting | Emptying | Resuming => true,
+            Stopping(cause) | Released(cause) | Ended(cause) => cause == Cause::Failed,
         }
     }
 

@@ -20,10 +20,11 @@
 //! is `Accepted` straight from `Active`. Near the delivery limit, `ChangeDue` leads from `Active` to
 //! `Filling`, and the change begins from there.
 
+use self::SubscriptionPhase::*;
 use super::window::{ConsumerKey, Window};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Phase {
+pub(super) enum SubscriptionPhase {
     /// The broker has not accepted the first consumer yet.
     Starting,
     /// The owner has not checked the first delivery of the consumer yet.
@@ -77,9 +78,8 @@ pub(super) enum Trigger {
     Closed,
 }
 
-impl Phase {
-    fn next(self, trigger: Trigger) -> Phase {
-        use Phase::*;
+impl SubscriptionPhase {
+    fn next(self, trigger: Trigger) -> Self {
         match (self, trigger) {
             (Stopping(cause), Trigger::Stop(new)) => Stopping(cause.max(new)),
             (Released(cause), Trigger::Stop(new)) => Released(cause.max(new)),
@@ -115,14 +115,14 @@ impl Phase {
         }
     }
 
-    pub(super) fn hands_out(self) -> bool {
-        matches!(self, Phase::Active | Phase::Changing | Phase::Emptying)
+    fn hands_out(self) -> bool {
+        matches!(self, Active | Changing | Emptying)
     }
 
     /// `None` until the subscription has stopped.
     pub(super) fn cause(self) -> Option<Cause> {
         match self {
-            Phase::Stopping(cause) | Phase::Released(cause) | Phase::Ended(cause) => Some(cause),
+            Stopping(cause) | Released(cause) | Ended(cause) => Some(cause),
             _ => None,
         }
     }
@@ -138,7 +138,7 @@ pub(super) enum Wake {
 
 #[derive(Debug)]
 pub(super) struct Life {
-    phase: Phase,
+    phase: SubscriptionPhase,
     current: Option<ConsumerKey>,
     pub(super) window: Window,
     /// `None` while the type of the queue is unknown. Until then, the position is kept as for a
@@ -154,7 +154,7 @@ pub(super) struct Life {
 impl Life {
     pub(super) fn new(prefetch: u16) -> Self {
         Life {
-            phase: Phase::Starting,
+            phase: Starting,
             current: None,
             window: Window::new(prefetch),
             is_stream: None,
@@ -163,8 +163,12 @@ impl Life {
         }
     }
 
-    pub(super) fn phase(&self) -> Phase {
+    pub(super) fn phase(&self) -> SubscriptionPhase {
         self.phase
+    }
+
+    pub(super) fn has_stopped(&self) -> bool {
+        self.phase.cause().is_some()
     }
 
     pub(super) fn current(&self) -> Option<ConsumerKey> {
@@ -174,8 +178,8 @@ impl Life {
     pub(super) fn advance(&mut self, trigger: Trigger) {
         self.phase = self.phase.next(trigger);
         self.current = match (self.phase, trigger) {
-            (Phase::Checking, Trigger::Accepted(consumer)) => Some(consumer),
-            (Phase::Checking | Phase::Waiting | Phase::Filling, _) => self.current,
+            (Checking, Trigger::Accepted(consumer)) => Some(consumer),
+            (Checking | Waiting | Filling, _) => self.current,
             (phase, _) => self.current.filter(|_| phase.hands_out()),
         };
     }
@@ -200,7 +204,7 @@ impl Life {
     /// Undoes [`hold`](Self::hold), because the consumer has no delivery now.
     pub(super) fn found_nothing(&mut self, consumer: ConsumerKey) -> Wake {
         let wake: Wake = self.release(consumer);
-        match self.phase == Phase::Active && self.window.ask_for_more(consumer) {
+        match self.phase == Active && self.window.ask_for_more(consumer) {
             true => Wake::Everybody,
             false => wake,
         }
@@ -229,22 +233,22 @@ mod tests {
     #[test]
     fn triggers_that_cross_lead_to_the_same_phase() {
         let rows = [
-            (Phase::Active, [ConsumerEnded, ReadOut], Phase::Resuming),
-            (Phase::Changing, [ConsumerEnded, ReadOut], Phase::Resuming),
+            (Active, [ConsumerEnded, ReadOut], Resuming),
+            (Changing, [ConsumerEnded, ReadOut], Resuming),
             (
-                Phase::Checking,
+                Checking,
                 [Checked, Stop(Cause::Asked)],
-                Phase::Stopping(Cause::Asked),
+                Stopping(Cause::Asked),
             ),
             (
-                Phase::Active,
+                Active,
                 [Stop(Cause::Failed), Stop(Cause::Asked)],
-                Phase::Stopping(Cause::Failed),
+                Stopping(Cause::Failed),
             ),
             (
-                Phase::Stopping(Cause::Failed),
+                Stopping(Cause::Failed),
                 [Closed, Stop(Cause::Dropped)],
-                Phase::Ended(Cause::Dropped),
+                Ended(Cause::Dropped),
             ),
         ];
         for (from, [one, other], to) in rows {

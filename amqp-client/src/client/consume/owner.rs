@@ -16,7 +16,7 @@ pub(super) use self::prefetch::can_replace_consumer;
 use self::prefetch::{Changes, Step};
 use super::ending;
 use super::feed::{Feed, Interruption, Source};
-use super::life::Trigger;
+use super::life::{Life, Trigger};
 use super::state::ConsumeState;
 use super::stream::Bookmark;
 use crate::client::backoff::{Backoff, pause};
@@ -89,7 +89,7 @@ impl Owner {
         let (shared, feed) = (self.shared.clone(), self.feed.clone());
         tokio::select! {
             biased;
-            () = feed.wait_for(|life| life.phase().cause().is_some()) => {}
+            () = feed.wait_for(Life::has_stopped) => {}
             () = shared.connections.stopped_consuming() => {}
             error = self.keep_consuming(first) => feed.fail(error),
         }
@@ -356,7 +356,7 @@ impl Owner {
 /// Ends the subscription even if the runtime drops the task before `run` returns.
 impl Drop for Owner {
     fn drop(&mut self) {
-        if self.feed.phase().cause().is_none() && !std::thread::panicking() {
+        if !self.feed.read(Life::has_stopped) && !std::thread::panicking() {
             self.shared.connections.abandon();
         }
         self.feed.stop();

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::delivery::Delivery;
 use super::feed::{Acks, Feed};
-use super::life::{Cause, Phase, Trigger};
+use super::life::{Cause, SubscriptionPhase, Trigger};
 use super::owner;
 use super::reader::{Item, Reader};
 use super::state::ConsumeState;
@@ -165,7 +165,7 @@ impl Subscription {
         let Reader { client, feed } = &self.reader;
         feed.stop();
         settling.await;
-        let finished = feed.wait_for(|life| matches!(life.phase(), Phase::Ended(_)));
+        let finished = feed.wait_for(|life| matches!(life.phase(), SubscriptionPhase::Ended(_)));
         let deadline: Duration = client.options.close_deadline();
         if timeout(deadline, finished).await.is_err() {
             // The consumer ends in the background.

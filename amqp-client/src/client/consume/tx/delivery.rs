@@ -15,7 +15,8 @@ use super::sent::finish_if_sent;
 use crate::api::Committed;
 use crate::client::consume::delivery::{Delivery, Verdict};
 use crate::client::consume::feed::Source;
-use crate::client::consume::life::{Life, Phase};
+use crate::client::consume::life::Life;
+use crate::client::consume::life::SubscriptionPhase::{Changing, HandingOver};
 use crate::client::publish::commit::Uncommitted;
 use crate::client::publish::failure::{PublishFailure, publication};
 use crate::client::publish::held::Held;
@@ -166,8 +167,7 @@ impl TxDelivery {
         }
         // The consumer may be about to get a successor on the same channel.
         self.client.connections.runtime.clone().spawn(async move {
-            let is_changing =
-                |life: &Life| matches!(life.phase(), Phase::Changing | Phase::HandingOver);
+            let is_changing = |life: &Life| matches!(life.phase(), Changing | HandingOver);
             let changed = self.source.feed.wait_for(|life| !is_changing(life));
             let _ = timeout(self.client.connections.options.call_deadline(), changed).await;
             self.hand_out_again();
@@ -192,10 +192,7 @@ impl TxDelivery {
 
     fn come_again_after(self, delay: Duration) {
         self.client.connections.runtime.clone().spawn(async move {
-            let stopped = self
-                .source
-                .feed
-                .wait_for(|life| life.phase().cause().is_some());
+            let stopped = self.source.feed.wait_for(Life::has_stopped);
             let _ = timeout(delay, stopped).await;
             self.come_again();
         });
