@@ -116,7 +116,7 @@ impl Owner {
             self.lower_prefetch_after(&source);
             ending::end_in_background(&self.shared, source, self.facts);
             if matches!(interruption, Some(Interruption::Cancelled)) {
-                self.bookmark.note_cancel(&self.shared);
+                self.bookmark.note_cancel();
             }
             let may_be_replaced: bool = matches!(
                 interruption,
@@ -219,12 +219,11 @@ impl Owner {
                 _ = consumer.wait_for_unread(1) => break,
                 () = self.changes.due(&self.feed) => {}
             }
-            if let Err(error) = self.bookmark.find_type(&self.shared, &self.pool).await {
+            if let Err(error) = self.bookmark.find_type().await {
                 self.postpone_change(&error);
             }
         }
-        let checked = (self.bookmark).check(&self.shared, &self.pool, consumer);
-        checked.await.ok()?;
+        self.bookmark.check(consumer).await.ok()?;
         self.feed.advance(Trigger::Checked);
         Some(())
     }
@@ -244,7 +243,7 @@ impl Owner {
                 () = stall::harms_others(source, consumer, self.facts), if can_end_stall => {
                     return self.end_stall(source, consumer).await;
                 }
-                never = self.bookmark.watch(&self.shared, &self.pool) => match never {},
+                never = self.bookmark.watch() => match never {},
             }
             if let Some(step) = self.change_prefetch(source, consumer).await {
                 return step;

@@ -136,10 +136,10 @@ impl Owner {
         predecessor: Option<&Source>,
     ) -> Result<Arc<Source>, Error> {
         let wanted: u16 = self.feed.read(|life| life.window.prefetch());
-        let source = (self
+        let source = self
             .bookmark
-            .resume(&self.shared, &self.pool, wanted, predecessor))
-        .await?;
+            .resume(&self.pool, wanted, predecessor)
+            .await?;
         self.changes.applied = wanted;
         Ok(source)
     }

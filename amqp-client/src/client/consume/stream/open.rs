@@ -27,27 +27,17 @@ pub(in crate::client::consume) async fn open(
     consume_on(shared, pool, consume, channel, committer).await
 }
 
-/// Starts the successor of a consumer. In transaction mode it gets the same channel.
-pub(super) async fn open_after(
+/// Starts a consumer on the channel of another one, as a successor in transaction mode needs.
+pub(super) async fn open_beside(
     shared: &ConsumeState,
-    pool: &Arc<Pool>,
-    consume: &Consume,
-    acks: Acks,
-    predecessor: Option<&Inlet>,
+    pool: &Pool,
+    consume: Consume,
+    other: &Inlet,
 ) -> Result<Inlet, Error> {
-    let Some(old) = predecessor.filter(|old| old.committer.is_some()) else {
-        return open(shared, pool, consume, acks).await;
-    };
     // The consumers of a channel need different tags.
-    let consume: Consume = consume.clone().tag(shared.ids.next());
-    consume_on(
-        shared,
-        pool,
-        &consume,
-        old.channel.share(),
-        old.committer.clone(),
-    )
-    .await
+    let consume: Consume = consume.tag(shared.ids.next());
+    let channel: Channel = other.channel.share();
+    consume_on(shared, pool, &consume, channel, other.committer.clone()).await
 }
 
 async fn consume_on(

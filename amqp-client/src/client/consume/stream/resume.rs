@@ -11,12 +11,12 @@ use std::time::{Duration, SystemTime};
 use amqp_codec::ReplyCode;
 use tokio::time::{Instant, sleep};
 
-use super::open::{open, open_after};
+use super::open::{open, open_beside};
 use super::position::{Mark, Start, Track};
 use super::probe::{self, is_no_stream, takes_offset};
 use crate::api::{Consume, Consumer};
 use crate::client::broker_errors::Verdict;
-use crate::client::consume::feed::{Acks, Feed, Inlet, Source};
+use crate::client::consume::feed::{Feed, Inlet, Source};
 use crate::client::consume::life::Trigger;
 use crate::client::consume::state::ConsumeState;
 use crate::client::event::ClientEvent;
@@ -30,9 +30,9 @@ const PROBES: Duration = Duration::from_secs(1);
 
 /// Starts the successive consumers of a subscription, each where the last one stopped.
 pub(in crate::client::consume) struct Bookmark {
-    consume: Consume,
-    /// The broker of the current consumer.
-    broker: Behaviour,
+    shared: Arc<ConsumeState>,
+    /// The pool of the current consumer.
+    pool: Arc<Pool>,
     feed: Arc<Feed>,
     track: Track,
     /// The message at which the current consumer was asked to start.
@@ -52,7 +52,7 @@ pub(in crate::client::consume) struct Replaced;
 impl Bookmark {
     /// Starts the first consumer of a subscription.
     pub(in crate::client::consume) async fn begin(
-        shared: &ConsumeState,
+        shared: &Arc<ConsumeState>,
         pool: &Arc<Pool>,
         feed: &Arc<Feed>,
         prefetch: u16,
@@ -65,7 +65,7 @@ impl Bookmark {
             None if consume.method.no_ack || consume.prefetch == 0 => Some(false),
             None => shared.topology.facts(queue).is_stream,
         };
-        let named: Option<StreamOffset> = match offset.as_ref().map(|it| it.as_str()) {
+        let named: Option<StreamOffset> = match offset.as_ref().map(|offset| offset.as_str()) {
             _ if is_stream != Some(true) || !broker.counts_streams || consume.method.no_ack => None,
             None | Some(Some("next")) => Some(StreamOffset::Next),
             Some(Some("first")) => Some(StreamOffset::First),
@@ -81,17 +81,14 @@ impl Bookmark {
             first = probe::at(pool, first, pinned);
         }
         let track = Track::default();
-        let source = Source::new(
-            feed,
-            open(shared, pool, &first, feed.acks).await?,
-            track.clone(),
-        );
+        let inlet: Inlet = open(shared, pool, &first, feed.acks).await?;
+        let source = Source::new(feed, inlet, track.clone());
         feed.change(|life| life.is_stream = is_stream);
         let bookmark = Bookmark {
             start: start.unwrap_or(Start::At(StreamOffset::First)),
             since,
-            consume: consume.clone(),
-            broker,
+            shared: shared.clone(),
+            pool: pool.clone(),
             feed: feed.clone(),
             track,
             anchor: None,
@@ -103,7 +100,11 @@ impl Bookmark {
 
     /// Whether the type of the queue is unknown, and the broker can tell it.
     pub(in crate::client::consume) fn can_find_type(&self) -> bool {
-        self.is_stream().is_none() && self.broker.refuses_offset_without_stream
+        self.is_stream().is_none() && self.broker().refuses_offset_without_stream
+    }
+
+    fn broker(&self) -> Behaviour {
+        self.pool.connection.broker()
     }
 
     fn may_probe(&self) -> bool {
@@ -119,12 +120,8 @@ impl Bookmark {
     }
 
     /// Asks the broker whether the queue is a stream, without waiting for a delivery.
-    pub(in crate::client::consume) async fn find_type(
-        &mut self,
-        shared: &ConsumeState,
-        pool: &Arc<Pool>,
-    ) -> Result<(), Error> {
-        self.set_type(takes_offset(shared, pool, &self.consume.method.queue).await?);
+    pub(in crate::client::consume) async fn find_type(&mut self) -> Result<(), Error> {
+        self.set_type(takes_offset(&self.shared, &self.pool, self.feed.queue()).await?);
         Ok(())
     }
 
@@ -135,102 +132,85 @@ impl Bookmark {
 
     /// The broker has cancelled the consumer, so the stream may be a new one. A consumer at an offset that it lacks
     /// would be silent, and without a probe only the start of the stream is sure to skip nothing.
-    pub(in crate::client::consume) fn note_cancel(&mut self, shared: &ConsumeState) {
+    pub(in crate::client::consume) fn note_cancel(&mut self) {
         if self.is_stream().is_none() && !self.may_probe() {
-            self.start_over(shared);
+            self.start_over();
         }
     }
 
     /// Starts the next consumer.
     pub(in crate::client::consume) async fn resume(
         &mut self,
-        shared: &ConsumeState,
         pool: &Arc<Pool>,
         prefetch: u16,
         predecessor: Option<&Source>,
     ) -> Result<Arc<Source>, Error> {
-        (self.consume.prefetch, self.broker) = (prefetch, pool.connection.broker());
-        let inlet: Inlet = match self.is_stream() {
-            Some(false) => {
-                open_after(
-                    shared,
-                    pool,
-                    &self.consume,
-                    self.feed.acks,
-                    predecessor.map(|old| &**old),
-                )
-                .await?
+        self.pool = pool.clone();
+        let consume: Consume = self.feed.consume.clone().prefetch(prefetch);
+        let inlet: Inlet = match predecessor {
+            _ if self.is_stream() != Some(false) => self.open_at_position(&consume).await?,
+            Some(old) if old.committer.is_some() => {
+                open_beside(&self.shared, pool, consume, old).await?
             }
-            Some(true) | None => self.open_at_position(shared, pool, prefetch).await?,
+            Some(_) | None => self.open(&consume).await?,
         };
         Ok(Source::new(&self.feed, inlet, self.track.clone()))
     }
 
-    async fn open_at_position(
-        &mut self,
-        shared: &ConsumeState,
-        pool: &Arc<Pool>,
-        prefetch: u16,
-    ) -> Result<Inlet, Error> {
+    async fn open(&self, consume: &Consume) -> Result<Inlet, Error> {
+        open(&self.shared, &self.pool, consume, self.feed.acks).await
+    }
+
+    async fn open_at_position(&mut self, consume: &Consume) -> Result<Inlet, Error> {
         self.anchor = self.track.position.lock().anchor();
         self.has_resumed = true;
         // A stream refuses a consumer without a limit.
-        let limit = if prefetch == 0 { u16::MAX } else { prefetch };
-        let acks: Acks = self.feed.acks;
-        let consume = self.consume.clone().prefetch(limit);
-        let open_at = async |offset: StreamOffset| {
-            open(
-                shared,
-                pool,
-                &probe::at(pool, consume.clone(), offset),
-                acks,
-            )
-            .await
+        let limited: Consume = match consume.prefetch {
+            0 => consume.clone().prefetch(u16::MAX),
+            _ => consume.clone(),
         };
+        let at = |offset: StreamOffset| probe::at(&self.pool, limited.clone(), offset);
         let opened = match self.offset() {
-            Start::At(offset) => open_at(offset).await,
-            Start::Before(_) if self.broker.starts_at_oldest && self.is_stream().is_none() => {
-                open(shared, pool, &self.consume, acks).await
+            Start::At(offset) => self.open(&at(offset)).await,
+            Start::Before(_) if self.broker().starts_at_oldest && self.is_stream().is_none() => {
+                self.open(consume).await
             }
-            Start::Before(age) => match self.open_before(shared, pool, &consume, age).await {
+            Start::Before(age) => match self.open_before(&limited, age).await {
                 // The broker knows no intervals. Only the start of the stream is sure to skip nothing.
                 Err(error)
-                    if !self.broker.refuses_offset_without_stream
-                        && error.closed().map(|it| it.code)
+                    if !self.broker().refuses_offset_without_stream
+                        && error.closed().map(|closed| closed.code)
                             == Some(ReplyCode::PRECONDITION_FAILED)
                         && !is_no_stream(&error) =>
                 {
-                    open_at(StreamOffset::First).await
+                    self.open(&at(StreamOffset::First)).await
                 }
                 opened => opened,
             },
         };
         match &opened {
-            Ok(_) if self.broker.refuses_offset_without_stream => self.set_type(true),
+            Ok(_) if self.broker().refuses_offset_without_stream => self.set_type(true),
             Err(error) if is_no_stream(error) => {
-                let inlet: Inlet = open(shared, pool, &self.consume, acks).await?;
+                let inlet: Inlet = self.open(consume).await?;
                 self.set_type(false);
                 return Ok(inlet);
             }
-            Err(error) if Verdict::of(error) == Verdict::Gone => _ = self.start_over(shared),
+            Err(error) if Verdict::of(error) == Verdict::Gone => _ = self.start_over(),
             Ok(_) | Err(_) => {}
         }
         opened
     }
 
     fn offset(&self) -> Start {
-        (self.anchor).map_or(self.start, |it| Start::At(StreamOffset::Offset(it.offset)))
+        match self.anchor {
+            Some(anchor) => Start::At(StreamOffset::Offset(anchor.offset)),
+            None => self.start,
+        }
     }
 
     /// Starts a consumer at `age` before the subscription began. Asks for an interval, not for a time, because the
     /// client's clock may be ahead of the broker's.
-    async fn open_before(
-        &self,
-        shared: &ConsumeState,
-        pool: &Arc<Pool>,
-        consume: &Consume,
-        age: Duration,
-    ) -> Result<Inlet, Error> {
+    async fn open_before(&self, consume: &Consume, age: Duration) -> Result<Inlet, Error> {
         // The broker counts back from when the request arrives. If that may have taken longer, the client asks again.
         let mut transit = Duration::from_secs(1);
         loop {
@@ -241,7 +221,7 @@ impl Bookmark {
                 .saturating_add((elapsed + transit).as_secs() + 1);
             let interval = format!("{seconds}s");
             let consume = consume.clone().argument(STREAM_OFFSET, interval.as_str());
-            let inlet: Inlet = open(shared, pool, &consume, self.feed.acks).await?;
+            let inlet: Inlet = self.open(&consume).await?;
             if asked.elapsed() <= transit {
                 return Ok(inlet);
             }
@@ -252,8 +232,6 @@ impl Bookmark {
     /// Unless the queue is known to be no stream, waits for the first delivery of a consumer and checks it.
     pub(in crate::client::consume) async fn check(
         &mut self,
-        shared: &ConsumeState,
-        pool: &Arc<Pool>,
         consumer: &Consumer,
     ) -> Result<(), Replaced> {
         if self.is_stream() == Some(false) {
@@ -262,7 +240,7 @@ impl Bookmark {
         tokio::select! {
             biased;
             _ = consumer.wait_for_unread(1) => {}
-            replaced = self.explain_silence(shared, pool) => return Err(replaced),
+            replaced = self.explain_silence() => return Err(replaced),
         }
         let first = match consumer.peek(Mark::of) {
             Some(Some(first)) => first,
@@ -276,36 +254,36 @@ impl Bookmark {
         let oldest = match self.anchor {
             Some(anchor) if first == anchor => None,
             // LavinMQ reads an offset beyond the end as `next`.
-            Some(anchor) if first.offset <= anchor.offset => return Err(self.start_over(shared)),
+            Some(anchor) if first.offset <= anchor.offset => return Err(self.start_over()),
             _ if self.is_origin(first) && self.is_stream() == Some(true) => Some(first),
-            _ => self.oldest(shared, pool).await,
+            _ => self.oldest().await,
         };
         if oldest.is_some_and(|oldest| self.contradicts_origin(oldest)) {
-            return Err(self.start_over(shared));
+            return Err(self.start_over());
         }
         if self.is_stream().is_none() && !self.may_probe() && self.anchor.is_none() {
-            let queue = OneLine(&self.consume.method.queue);
+            let queue = OneLine(self.feed.queue());
             tracing::warn!(%queue, "the queue may be a stream, and this broker cannot tell: name its type in the topology");
         }
-        self.start_at(shared, first, oldest);
+        self.start_at(first, oldest);
         Ok(())
     }
 
     /// Returns only if the stream is another one. A consumer at an offset beyond the end gets no error, and the stream
     /// may be a new one, or a replica that lags.
-    async fn explain_silence(&mut self, shared: &ConsumeState, pool: &Arc<Pool>) -> Replaced {
+    async fn explain_silence(&mut self) -> Replaced {
         while let Start::At(StreamOffset::Offset(offset)) = self.offset()
             && self.may_probe()
         {
-            let Some(oldest) = self.oldest(shared, pool).await else {
+            let Some(oldest) = self.oldest().await else {
                 sleep(PROBES).await;
                 continue;
             };
             if self.contradicts_origin(oldest) {
-                return self.start_over(shared);
+                return self.start_over();
             }
             if self.anchor.is_some() && oldest.offset <= offset {
-                let queue = OneLine(&self.consume.method.queue);
+                let queue = OneLine(self.feed.queue());
                 tracing::warn!(%queue, offset, "waiting for an offset that the stream does not have");
                 self.feed.advance(Trigger::OffsetMissing);
             }
@@ -315,7 +293,7 @@ impl Bookmark {
     }
 
     fn is_origin(&self, message: Mark) -> bool {
-        message.offset <= self.broker.first_offset
+        message.offset <= self.broker().first_offset
     }
 
     /// Only the first offset is compared, because each replica applies the retention at its own time.
@@ -324,70 +302,70 @@ impl Bookmark {
     }
 
     /// Records the first message of a consumer, and reports what retention has removed before it.
-    fn start_at(&self, shared: &ConsumeState, first: Mark, oldest: Option<Mark>) {
+    fn start_at(&self, first: Mark, oldest: Option<Mark>) {
         let lost = self.track.position.lock().start_at(first);
         let lost = match self.start {
             _ if self.is_stream() != Some(true) => Some(0),
             _ if self.anchor.is_some() => Some(lost),
-            _ if self.is_origin(first) || oldest.is_some_and(|it| it.offset < first.offset) => {
+            _ if self.is_origin(first) || oldest.is_some_and(|mark| mark.offset < first.offset) => {
                 Some(0)
             }
-            Start::At(StreamOffset::Offset(wanted)) => Some(
-                first
-                    .offset
-                    .saturating_sub(wanted.max(self.broker.first_offset)),
-            ),
+            Start::At(StreamOffset::Offset(wanted)) => {
+                let wanted: u64 = wanted.max(self.broker().first_offset);
+                Some(first.offset.saturating_sub(wanted))
+            }
             // Nothing says at which offset the first consumer had begun.
             _ if self.has_resumed => None,
             _ => Some(0),
         };
         if lost != Some(0) {
-            shared.report_loss(&self.consume.method.queue, lost);
+            self.shared.report_loss(self.feed.queue(), lost);
         }
     }
 
     /// Reports the messages that retention removes before the running consumer comes to them. Also repeats the first
     /// probe until it has an answer.
-    pub(in crate::client::consume) async fn watch(
-        &mut self,
-        shared: &ConsumeState,
-        pool: &Arc<Pool>,
-    ) -> Infallible {
+    pub(in crate::client::consume) async fn watch(&mut self) -> Infallible {
         while self.may_probe() {
             sleep(PROBES).await;
             if self.origin.is_some() && self.track.position.lock().gaps.is_none() {
                 continue;
             }
-            let oldest = self.oldest(shared, pool).await;
+            let oldest = self.oldest().await;
             self.origin = self.origin.or(oldest);
             let is_stream: bool = self.feed.is_stream();
-            let gaps = (self.track.position.lock().gaps).take_if(|_| is_stream);
-            if let Some(gaps) = gaps.filter(|it| oldest.is_none_or(|o| o.offset >= it.first_end)) {
-                shared.report_loss(&self.consume.method.queue, Some(gaps.offsets));
+            let gaps = self.track.position.lock().gaps.take_if(|_| is_stream);
+            if let Some(gaps) = gaps
+                && oldest.is_none_or(|oldest| oldest.offset >= gaps.first_end)
+            {
+                self.shared
+                    .report_loss(self.feed.queue(), Some(gaps.offsets));
             }
         }
         pending().await
     }
 
     /// Asks for the oldest message. The reply also tells the type of the queue.
-    async fn oldest(&mut self, shared: &ConsumeState, pool: &Arc<Pool>) -> Option<Mark> {
+    async fn oldest(&mut self) -> Option<Mark> {
         if !self.may_probe() {
             return None;
         }
-        let queue = &self.consume.method.queue;
-        let probe = (probe::probe(shared, pool, queue, StreamOffset::First).await).ok()?;
+        let queue = self.feed.queue();
+        let probe = probe::probe(&self.shared, &self.pool, queue, StreamOffset::First);
+        let probe: Option<Inlet> = probe.await.ok()?;
         self.set_type(probe.is_some());
-        probe::message_of(shared, &probe?).await
+        probe::message_of(&self.shared, &probe?).await
     }
 
-    fn start_over(&mut self, shared: &ConsumeState) -> Replaced {
+    fn start_over(&mut self) -> Replaced {
         // Deliveries from the old stream keep the old position.
         self.track = Track::default();
         self.start = Start::At(StreamOffset::First);
         let known = self.anchor.take().or(self.origin.take());
         if known.is_some() && self.is_stream() == Some(true) {
-            let queue = self.consume.method.queue.clone();
-            shared.options.report(ClientEvent::StreamReplaced { queue });
+            let queue = self.feed.queue().clone();
+            let event = ClientEvent::StreamReplaced { queue };
+            self.shared.options.report(event);
         }
         Replaced
     }
