@@ -1,8 +1,8 @@
 //! What it costs the messages of a quorum queue to go back unsettled.
 //!
 //! Whatever ends consumers again and again would take all prefetched messages to their delivery
-//! limit. Once they have used up half of it, the subscription therefore becomes *careful*: it
-//! prefetches only what the application keeps up with, until a message arrives for the first time.
+//! limit. Once they have used up half of it, the subscription therefore prefetches only what the
+//! application keeps up with, until a message arrives for the first time.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub(super) fn allows_more(held_for: Duration, delivery_count: u64, facts: QueueF
     held_for < QUICK && delivery_count < facts.delivery_limit.unwrap_or(DEFAULT_DELIVERY_LIMIT)
 }
 
-/// Whether the unread deliveries of a consumer that has ended call for care.
+/// Whether the unread deliveries of a consumer that has ended call for a lower prefetch.
 pub(super) fn endangers(source: &Source, facts: QueueFacts) -> bool {
     let consumer = source.consumer.as_ref().filter(|_| source.needs_acks());
     let count: Option<u64> = consumer.and_then(|consumer| consumer.unread().highest_count);

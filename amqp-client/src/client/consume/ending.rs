@@ -53,9 +53,8 @@ pub(super) async fn end(shared: &ConsumeState, feed: &Feed, source: &Source, fac
         }
     }
     release(shared, source, facts).await;
-    let is_near_limit: bool = delivery_limit::endangers(source, facts);
-    if is_near_limit || feed.read(|life| life.window.is_careful()) {
-        shared.subscriptions.ask_for_care(feed.queue());
+    if delivery_limit::endangers(source, facts) || feed.prefetch().is_near_delivery_limit() {
+        shared.subscriptions.note_near_limit(feed.queue());
     }
     feed.advance(Trigger::Released);
     close(shared, source, facts).await;

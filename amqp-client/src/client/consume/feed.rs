@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 
 pub(super) use self::source::{Inlet, Source};
 use super::life::{Cause, Life, SubscriptionPhase, Trigger, Wake};
+use super::prefetch::{Prefetch, PrefetchEvent};
 use crate::api::{Consume, Consumer};
 use crate::error::{Closed, Error};
 
@@ -65,7 +66,6 @@ pub(super) enum Next {
 pub(super) struct Permit {
     pub(super) source: Arc<Source>,
     pub(super) is_stream: Option<bool>,
-    pub(super) is_careful: bool,
 }
 
 impl Feed {
@@ -95,6 +95,10 @@ impl Feed {
 
     pub(super) fn phase(&self) -> SubscriptionPhase {
         self.read(Life::phase)
+    }
+
+    pub(super) fn prefetch(&self) -> Prefetch {
+        self.read(|life| life.window.prefetch)
     }
 
     /// Whether the queue is known to be a stream.
@@ -142,7 +146,6 @@ impl Feed {
             (None, Some(source)) if life.hold() => Next::Take(Permit {
                 source: source.clone(),
                 is_stream: life.is_stream,
-                is_careful: life.window.is_careful(),
             }),
             (None, _) => Next::Wait,
         }
@@ -180,6 +183,10 @@ impl Feed {
 
     pub(super) fn advance(&self, trigger: Trigger) {
         self.change(|life| life.advance(trigger));
+    }
+
+    pub(super) fn note(&self, event: PrefetchEvent) {
+        self.change(|life| life.window.prefetch.note(event));
     }
 
     /// Makes `source` the current consumer.
@@ -266,8 +273,9 @@ impl Feed {
     /// no more.
     pub(in crate::client) fn is_stalled(&self) -> bool {
         self.read(|life| {
-            let staying = life.current().filter(|key| !life.window.is_clogged(*key));
-            staying.is_some_and(|key| life.window.room(key) == Some(0))
+            life.current().is_some_and(|key| {
+                life.window.room(key) == Some(0) && !life.window.is_full_of_oversized(key)
+            })
         })
     }
 }

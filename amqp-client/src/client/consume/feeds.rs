@@ -10,8 +10,8 @@ use super::feed::{Acks, Feed};
 use super::life::Cause;
 use crate::api::Consume;
 
-/// The number of queues for which [`Feeds::ask_for_care`] is remembered.
-const MAX_IN_CARE: usize = 1024;
+/// The number of queues for which [`Feeds::note_near_limit`] is remembered.
+const MAX_NEAR_LIMIT: usize = 1024;
 
 #[derive(Default)]
 pub(in crate::client) struct Feeds {
@@ -20,7 +20,7 @@ pub(in crate::client) struct Feeds {
     /// The queues that have a subscription, and have had a consumer. Only after a consumer does the
     /// broker auto-delete a queue.
     used: Mutex<BTreeSet<ShortStr<'static>>>,
-    in_care: Mutex<VecDeque<ShortStr<'static>>>,
+    near_limit: Mutex<VecDeque<ShortStr<'static>>>,
 }
 
 impl Feeds {
@@ -53,16 +53,16 @@ impl Feeds {
     }
 
     /// Tells the next subscription that messages of this queue are near their delivery limit.
-    pub(super) fn ask_for_care(&self, queue: &ShortStr<'static>) {
-        let mut in_care = self.in_care.lock();
-        in_care.push_front(queue.clone());
-        in_care.truncate(MAX_IN_CARE);
+    pub(super) fn note_near_limit(&self, queue: &ShortStr<'static>) {
+        let mut queues = self.near_limit.lock();
+        queues.push_front(queue.clone());
+        queues.truncate(MAX_NEAR_LIMIT);
     }
 
-    /// Returns `true` once for each call of [`ask_for_care`](Self::ask_for_care).
-    pub(super) fn take_care(&self, queue: &ShortStr<'static>) -> bool {
-        let mut in_care = self.in_care.lock();
-        let index: Option<usize> = in_care.iter().position(|other| other == queue);
-        index.and_then(|index| in_care.remove(index)).is_some()
+    /// Returns `true` once for each call of [`note_near_limit`](Self::note_near_limit).
+    pub(super) fn take_near_limit(&self, queue: &ShortStr<'static>) -> bool {
+        let mut queues = self.near_limit.lock();
+        let index: Option<usize> = queues.iter().position(|other| other == queue);
+        index.and_then(|index| queues.remove(index)).is_some()
     }
 }

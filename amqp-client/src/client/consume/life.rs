@@ -23,9 +23,10 @@
 use self::SubscriptionPhase::*;
 use super::window::{ConsumerKey, Window};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum SubscriptionPhase {
     /// The broker has not accepted the first consumer yet.
+    #[default]
     Starting,
     /// The owner has not checked the first delivery of the consumer yet.
     Checking,
@@ -136,7 +137,7 @@ pub(super) enum Wake {
     Everybody,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Life {
     phase: SubscriptionPhase,
     current: Option<ConsumerKey>,
@@ -153,14 +154,9 @@ pub(super) struct Life {
 
 impl Life {
     pub(super) fn new(prefetch: u16) -> Self {
-        Life {
-            phase: Starting,
-            current: None,
-            window: Window::new(prefetch),
-            is_stream: None,
-            tried_session: None,
-            is_overdue: false,
-        }
+        let mut life = Life::default();
+        life.window.prefetch.requested = prefetch;
+        life
     }
 
     pub(super) fn phase(&self) -> SubscriptionPhase {
@@ -182,6 +178,12 @@ impl Life {
             (Checking | Waiting | Filling, _) => self.current,
             (phase, _) => self.current.filter(|_| phase.hands_out()),
         };
+    }
+
+    /// Whether the owner has to replace the current consumer.
+    pub(super) fn needs_successor(&self) -> bool {
+        let is_full = |key: ConsumerKey| self.window.is_full_of_oversized(key);
+        self.window.prefetch.has_changed() || self.current.is_some_and(is_full)
     }
 
     /// Counts one more delivery of the current consumer as held, if the application may take one.

@@ -13,6 +13,7 @@ pub(super) mod feeds;
 pub(super) mod get;
 mod life;
 mod owner;
+mod prefetch;
 pub(super) mod reader;
 pub(super) mod state;
 pub(super) mod stream;

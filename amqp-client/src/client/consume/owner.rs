@@ -1,8 +1,8 @@
 //! The task that starts, replaces and ends the consumers of a subscription, whether or not the application polls.
 
 mod exclusive;
-mod prefetch;
 mod stall;
+mod successor;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +12,12 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-pub(super) use self::prefetch::can_replace_consumer;
-use self::prefetch::{Changes, Step};
+pub(super) use self::successor::can_change_prefetch;
+use self::successor::{Changes, Step};
 use super::ending;
-use super::feed::{Feed, Interruption, Source};
+use super::feed::{Acks, Feed, Interruption, Source};
 use super::life::{Life, Trigger};
+use super::prefetch::PrefetchEvent;
 use super::state::ConsumeState;
 use super::stream::Bookmark;
 use crate::client::backoff::{Backoff, pause};
@@ -51,11 +52,20 @@ struct Owner {
 /// Starts the first consumer, and its owner.
 pub(super) async fn start(shared: &Arc<ConsumeState>, feed: &Arc<Feed>) -> Result<(), Error> {
     ending::wait_for_dropped(shared, feed.queue()).await;
-    let prefetch: u16 = prefetch::first(shared, feed);
+    if can_change_prefetch(shared, feed) {
+        // The answer to a commit would wait behind the whole backlog. This comes first, because it must
+        // outlast the lower limit below.
+        if feed.acks == Acks::InTransactions {
+            feed.note(PrefetchEvent::MustNotStall);
+        }
+        if shared.subscriptions.take_near_limit(feed.queue()) {
+            feed.note(PrefetchEvent::NearDeliveryLimit);
+        }
+    }
     let attempt = |pool: Arc<Pool>| async move {
         // A close waits for this consumer, so that its messages do not count as failed.
         let open: watch::Receiver<()> = shared.open_consumers.subscribe();
-        let (bookmark, source) = Bookmark::begin(shared, &pool, feed, prefetch).await?;
+        let (bookmark, source) = Bookmark::begin(shared, &pool, feed).await?;
         Ok((pool, bookmark, source, open))
     };
     let queue_use = shared.topology.use_queue(feed.queue());
@@ -70,7 +80,7 @@ pub(super) async fn start(shared: &Arc<ConsumeState>, feed: &Arc<Feed>) -> Resul
         feed: feed.clone(),
         facts,
         bookmark,
-        changes: Changes::new(prefetch),
+        changes: Changes::new(),
         reading,
         pool,
         retired: JoinSet::new(),
@@ -238,7 +248,7 @@ impl Owner {
             tokio::select! {
                 biased;
                 end = consumer.ended() => return Step::Ended(end),
-                closed = prefetch::lost(&mut self.retired) => return Step::Ended(ConsumerEnd::ChannelClosed(closed)),
+                closed = successor::lost(&mut self.retired) => return Step::Ended(ConsumerEnd::ChannelClosed(closed)),
                 () = self.changes.due(&self.feed) => {}
                 () = stall::harms_others(source, consumer, self.facts), if can_end_stall => {
                     return self.end_stall(source, consumer).await;
@@ -274,7 +284,7 @@ impl Owner {
             };
             let session = self.choose_connection(until).await;
             let name: Option<ShortStr<'static>> = shared.topology.server_named(&queue).flatten();
-            let started = self.resume(None).await;
+            let started = self.bookmark.resume(&self.pool, None).await;
             if let Ok(source) = &started {
                 self.feed.accept(source);
             }

@@ -5,6 +5,7 @@ use std::task::{Context, Poll, ready};
 
 use super::delivery::{Delivery, Taken};
 use super::feed::{Feed, Interruption, Next, Permit, Source};
+use super::prefetch::PrefetchEvent;
 use super::state::ConsumeState;
 use super::stream::position::Mark;
 use crate::api;
@@ -49,8 +50,11 @@ impl Reader {
                 Next::End => return Poll::Ready(None),
             };
             let message: api::Delivery = ready!(self.poll_message(&permit.source, cx));
-            if permit.is_careful && !message.redelivered() {
-                self.feed.change(|life| life.window.end_care());
+            if permit.source.is_near_limit
+                && !message.redelivered()
+                && self.feed.prefetch().is_near_delivery_limit()
+            {
+                self.feed.note(PrefetchEvent::FreshMessage);
             }
             let mut taken = Taken {
                 message,

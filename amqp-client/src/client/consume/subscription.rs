@@ -14,6 +14,7 @@ use super::delivery::Delivery;
 use super::feed::{Acks, Feed};
 use super::life::{Cause, SubscriptionPhase, Trigger};
 use super::owner;
+use super::prefetch::PrefetchEvent;
 use super::reader::{Item, Reader};
 use super::state::ConsumeState;
 use crate::api::{Canceller, Consume};
@@ -115,13 +116,13 @@ impl Subscription {
         if feed.consume.method.no_ack {
             return Ok(());
         }
-        if !owner::can_replace_consumer(client, feed) {
+        if !owner::can_change_prefetch(client, feed) {
             return Err(Error::other(
                 "the prefetch of an exclusive consumer can change only if its queue is in the client's topology, \
                  and is not auto-delete",
             ));
         }
-        feed.change(|life| life.window.set_wanted(deliveries));
+        feed.note(PrefetchEvent::Requested(deliveries));
         Ok(())
     }
 

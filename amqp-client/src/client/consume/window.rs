@@ -1,14 +1,11 @@
-//! Counts the unsettled deliveries of a subscription, and decides its prefetch limit. Pure.
+//! Counts the unsettled deliveries of a subscription. Pure.
 //!
 //! The broker limits each consumer by itself. The window applies the application's limit to all
 //! consumers of the subscription together.
-//!
-//! A consumer may get a lower limit than the application has asked for, to protect messages. That
-//! limit doubles whenever the application holds all it allows and asks for more, so a program that
-//! collects a batch is never starved. Near the delivery limit, it also doubles when a fast reader
-//! has worked it off and has to wait. A fault then hits about as many messages as were just handled.
 
 use slab::Slab;
+
+use super::prefetch::{Prefetch, PrefetchEvent};
 
 /// Names a consumer of the subscription, from [`Window::add`] until [`Window::remove`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,12 +13,7 @@ pub(super) struct ConsumerKey(usize);
 
 #[derive(Debug, Default)]
 pub(super) struct Window {
-    /// The limit that the application has asked for, or 0 for none.
-    wanted: u16,
-    /// Stands in for a missing limit, where a stall of the connection would do harm.
-    fitting: Option<u16>,
-    /// Applies while the messages at the head of the queue are near their delivery limit.
-    careful: Option<u16>,
+    pub(super) prefetch: Prefetch,
     /// How many consumers may be replaced because of messages that are too large. The channel of
     /// each stays open, or its messages would come again.
     pub(super) spare_channels: usize,
@@ -54,7 +46,7 @@ enum Standing {
     #[default]
     Valid,
     /// Those that are too large keep out others that the application waits for.
-    Clogged,
+    FullOfOversized,
     /// The broker may deliver them again.
     Interrupted,
     /// The channel has closed, and the broker has them all again.
@@ -62,42 +54,6 @@ enum Standing {
 }
 
 impl Window {
-    pub(super) fn new(wanted: u16) -> Self {
-        Window {
-            wanted,
-            ..Window::default()
-        }
-    }
-
-    // ----- the limit -----
-
-    /// The limit for the next consumer, or 0 for none.
-    pub(super) fn prefetch(&self) -> u16 {
-        let wanted: Option<u16> = (self.wanted > 0).then_some(self.wanted);
-        let limits: [Option<u16>; 2] = [wanted.or(self.fitting), self.careful];
-        limits.into_iter().flatten().min().unwrap_or(0)
-    }
-
-    pub(super) fn set_wanted(&mut self, wanted: u16) {
-        self.wanted = wanted;
-    }
-
-    pub(super) fn set_fitting(&mut self, deliveries: u16) {
-        self.fitting = Some(deliveries);
-    }
-
-    pub(super) fn begin_care(&mut self) {
-        self.careful = Some(1);
-    }
-
-    pub(super) fn end_care(&mut self) {
-        self.careful = None;
-    }
-
-    pub(super) fn is_careful(&self) -> bool {
-        self.careful.is_some()
-    }
-
     /// Changes the limit of a running consumer, and returns it.
     pub(super) fn add_extra(&mut self, key: ConsumerKey, deliveries: i16) -> u16 {
         let tally: &mut Tally = &mut self.consumers[key.0];
@@ -113,17 +69,12 @@ impl Window {
         if self.room(key).is_none_or(is_enough) || self.is_full(tally) {
             return false;
         }
-        let prefetch: u16 = tally.prefetch;
         if tally.too_large > 0 {
-            return self.may_keep_channel(key) && self.degrade(key, Standing::Clogged);
+            return self.may_keep_channel(key) && self.degrade(key, Standing::FullOfOversized);
         }
-        let before: u16 = self.prefetch();
-        for limit in [&mut self.fitting, &mut self.careful] {
-            if *limit == Some(prefetch) {
-                *limit = Some(prefetch.saturating_mul(2));
-            }
-        }
-        self.prefetch() != before
+        let before: u16 = self.prefetch.limit();
+        self.prefetch.note(PrefetchEvent::TooLow(tally.prefetch));
+        self.prefetch.limit() != before
     }
 
     // ----- consumers -----
@@ -161,8 +112,8 @@ impl Window {
         before < standing
     }
 
-    pub(super) fn is_clogged(&self, key: ConsumerKey) -> bool {
-        self.consumers[key.0].standing == Standing::Clogged
+    pub(super) fn is_full_of_oversized(&self, key: ConsumerKey) -> bool {
+        self.consumers[key.0].standing == Standing::FullOfOversized
     }
 
     /// Whether the consumer has messages that are too large, and a channel can be spared for them.
@@ -171,7 +122,7 @@ impl Window {
             .consumers
             .iter()
             .filter(|(_, tally)| tally.too_large > 0);
-        self.is_clogged(key)
+        self.is_full_of_oversized(key)
             || (self.consumers[key.0].too_large > 0 && keeping.count() <= self.spare_channels)
     }
 
@@ -198,7 +149,8 @@ impl Window {
     // ----- deliveries -----
 
     fn is_full(&self, current: &Tally) -> bool {
-        self.wanted > 0 && self.held >= self.wanted.saturating_add(current.extra).into()
+        let limit: u16 = self.prefetch.requested;
+        limit > 0 && self.held >= limit.saturating_add(current.extra).into()
     }
 
     /// Counts one more delivery as held, unless the application holds as many as it has asked for.

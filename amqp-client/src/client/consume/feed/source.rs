@@ -46,7 +46,7 @@ impl Source {
     ) -> Arc<Self> {
         Arc::new(Source {
             key: feed.change(|life| life.window.add(inlet.consume.prefetch)),
-            is_near_limit: feed.read(|life| life.window.is_careful()),
+            is_near_limit: feed.prefetch().is_near_delivery_limit(),
             inlet,
             feed: feed.clone(),
             track,

@@ -10,10 +10,11 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::Owner;
-use super::prefetch::{Step, can_replace_consumer, may_be_auto_delete};
+use super::successor::{Step, can_change_prefetch, may_be_auto_delete};
 use crate::api::{Consume, Consumer};
 use crate::client::consume::feed::Source;
 use crate::client::consume::life::Trigger;
+use crate::client::consume::prefetch::PrefetchEvent;
 use crate::client::topology::description::QueueFacts;
 use crate::declare::QueueType;
 use crate::driver::ConsumerEnd;
@@ -47,9 +48,8 @@ impl Owner {
         let facts: QueueFacts = self.facts;
         let risks_a_message: bool = requeue_may_count(source, facts)
             && (may_be_auto_delete(facts) || facts.delivery_limit == Some(0));
-        source.needs_acks()
-            && source.consume.prefetch == 0
-            && can_replace_consumer(&self.shared, &self.feed)
+        source.consume.prefetch == 0
+            && can_change_prefetch(&self.shared, &self.feed)
             && !facts.single_active
             && !risks_a_message
     }
@@ -82,8 +82,7 @@ impl Owner {
     /// Gives the next consumers a limit that fits the buffer, if this one has stalled.
     pub(super) fn limit_after_stall(&self, consumer: &Consumer) {
         if let Some(buffered) = consumer.unread().stalled_at {
-            let limit: u16 = Consume::DEFAULT_PREFETCH.min(buffered.try_into().unwrap_or(u16::MAX));
-            self.feed.change(|life| life.window.set_fitting(limit));
+            self.feed.note(PrefetchEvent::Stalled(buffered));
         }
     }
 

@@ -18,6 +18,7 @@ use crate::api::{Consume, Consumer};
 use crate::client::broker_errors::Verdict;
 use crate::client::consume::feed::{Feed, Inlet, Source};
 use crate::client::consume::life::Trigger;
+use crate::client::consume::prefetch::PrefetchEvent;
 use crate::client::consume::state::ConsumeState;
 use crate::client::event::ClientEvent;
 use crate::client::session::pool::Pool;
@@ -55,7 +56,6 @@ impl Bookmark {
         shared: &Arc<ConsumeState>,
         pool: &Arc<Pool>,
         feed: &Arc<Feed>,
-        prefetch: u16,
     ) -> Result<(Self, Arc<Source>), Error> {
         let consume: &Consume = &feed.consume;
         let (queue, broker) = (&consume.method.queue, pool.connection.broker());
@@ -72,7 +72,7 @@ impl Bookmark {
             Some(Some("last")) => Some(StreamOffset::Last),
             Some(_) => None,
         };
-        let mut first: Consume = consume.clone().prefetch(prefetch);
+        let mut first: Consume = consume.clone().prefetch(feed.prefetch().limit());
         let since = (Instant::now(), SystemTime::now());
         let mut start: Option<Start> = Start::of(offset);
         if let Some(named) = named {
@@ -82,6 +82,7 @@ impl Bookmark {
         }
         let track = Track::default();
         let inlet: Inlet = open(shared, pool, &first, feed.acks).await?;
+        feed.note(PrefetchEvent::Applied(first.prefetch));
         let source = Source::new(feed, inlet, track.clone());
         feed.change(|life| life.is_stream = is_stream);
         let bookmark = Bookmark {
@@ -142,10 +143,10 @@ impl Bookmark {
     pub(in crate::client::consume) async fn resume(
         &mut self,
         pool: &Arc<Pool>,
-        prefetch: u16,
         predecessor: Option<&Source>,
     ) -> Result<Arc<Source>, Error> {
         self.pool = pool.clone();
+        let prefetch: u16 = self.feed.prefetch().limit();
         let consume: Consume = self.feed.consume.clone().prefetch(prefetch);
         let inlet: Inlet = match predecessor {
             _ if self.is_stream() != Some(false) => self.open_at_position(&consume).await?,
@@ -154,6 +155,7 @@ impl Bookmark {
             }
             Some(_) | None => self.open(&consume).await?,
         };
+        self.feed.note(PrefetchEvent::Applied(prefetch));
         Ok(Source::new(&self.feed, inlet, self.track.clone()))
     }
 

@@ -1,4 +1,4 @@
-//! Changes the prefetch of a subscription.
+//! Carries out a change of a subscription's prefetch limit.
 //!
 //! RabbitMQ applies basic.qos only to consumers that start later, so a successor replaces the consumer. It has a
 //! channel of its own, where it can use the same tag. The client requeues nothing: the application reads the deliveries
@@ -13,11 +13,12 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Owner;
-use crate::api::{Consume, Consumer};
+use crate::api::Consumer;
 use crate::client::backoff::Backoff;
 use crate::client::broker_errors::Verdict;
 use crate::client::consume::feed::{Acks, Feed, Interruption, Source};
 use crate::client::consume::life::{Life, Trigger};
+use crate::client::consume::prefetch::PrefetchEvent;
 use crate::client::consume::state::ConsumeState;
 use crate::client::consume::{delivery_limit, ending};
 use crate::client::topology::description::QueueFacts;
@@ -31,8 +32,6 @@ const INTERVAL: Duration = Duration::from_millis(100);
 const MAX_SPARE_CHANNELS: usize = 64;
 
 pub(super) struct Changes {
-    /// The prefetch that the window asked for when the last consumer started.
-    applied: u16,
     not_before: Option<Instant>,
     backoff: Backoff,
     /// A consumer that has started, and waits until the deliveries of the current one are read.
@@ -48,9 +47,8 @@ pub(super) enum Step {
 }
 
 impl Changes {
-    pub(super) fn new(prefetch: u16) -> Self {
+    pub(super) fn new() -> Self {
         Changes {
-            applied: prefetch,
             not_before: None,
             backoff: Backoff::slow(),
             successor: None,
@@ -62,32 +60,16 @@ impl Changes {
         if let Some(not_before) = self.not_before {
             sleep_until(not_before).await;
         }
-        let is_clogged = |life: &Life| {
-            life.current()
-                .is_some_and(|key| life.window.is_clogged(key))
-        };
-        feed.wait_for(|life| life.window.prefetch() != self.applied || is_clogged(life))
-            .await;
+        feed.wait_for(Life::needs_successor).await;
     }
 }
 
-/// Decides the limit of a subscription's first consumer.
-pub(super) fn first(shared: &ConsumeState, feed: &Feed) -> u16 {
-    if !feed.consume.method.no_ack && can_replace_consumer(shared, feed) {
-        if shared.subscriptions.take_care(feed.queue()) {
-            feed.change(|life| life.window.begin_care());
-        }
-        // The answer to a commit would wait behind the whole backlog.
-        if feed.acks == Acks::InTransactions {
-            feed.change(|life| life.window.set_fitting(Consume::DEFAULT_PREFETCH));
-        }
-    }
-    feed.read(|life| life.window.prefetch())
-}
-
-/// An exclusive consumer has to end before its successor begins, and the queue must outlive that.
-pub(in crate::client::consume) fn can_replace_consumer(shared: &ConsumeState, feed: &Feed) -> bool {
-    !(feed.consume.method.exclusive && may_be_auto_delete(shared.topology.facts(feed.queue())))
+/// A limit applies only to a consumer with acks. An exclusive consumer has to end before its
+/// successor begins, and the queue must outlive that.
+pub(in crate::client::consume) fn can_change_prefetch(shared: &ConsumeState, feed: &Feed) -> bool {
+    let method = &feed.consume.method;
+    let risks_queue = method.exclusive && may_be_auto_delete(shared.topology.facts(feed.queue()));
+    !method.no_ack && !risks_queue
 }
 
 /// Whether the broker may delete the queue when it has no consumer. No method tells, so only the topology can say no.
@@ -99,7 +81,9 @@ pub(super) fn may_be_auto_delete(facts: QueueFacts) -> bool {
 /// deliver these again by itself.
 pub(super) async fn lost(retired: &mut JoinSet<Arc<Closed>>) -> Arc<Closed> {
     while let Some(joined) = retired.join_next().await {
-        if let Some(closed) = joined.ok().filter(|it| it.initiator == Initiator::Server) {
+        if let Ok(closed) = joined
+            && closed.initiator == Initiator::Server
+        {
             return closed;
         }
     }
@@ -107,10 +91,10 @@ pub(super) async fn lost(retired: &mut JoinSet<Arc<Closed>>) -> Arc<Closed> {
 }
 
 impl Owner {
-    /// Lets the window replace consumers that messages above the limits have clogged. A single
+    /// Lets the window replace consumers that are full of oversized messages. A single
     /// active consumer would lose the queue to another program while its handlers are running.
     pub(super) fn spare_channels(&self) {
-        if can_replace_consumer(&self.shared, &self.feed) && !self.facts.single_active {
+        if can_change_prefetch(&self.shared, &self.feed) && !self.facts.single_active {
             let channels: usize = MAX_SPARE_CHANNELS.min(self.pool.channel_max() / 4);
             self.feed
                 .change(|life| life.window.spare_channels = channels);
@@ -119,29 +103,15 @@ impl Owner {
 
     /// Keeps the next consumer from repeating what has put the messages of this one at risk.
     pub(super) fn lower_prefetch_after(&self, ended: &Source) {
-        if !ended.needs_acks() || !can_replace_consumer(&self.shared, &self.feed) {
+        if !can_change_prefetch(&self.shared, &self.feed) {
             return;
         }
         if let Some(consumer) = &ended.consumer {
             self.limit_after_stall(consumer);
         }
         if delivery_limit::endangers(ended, self.facts) {
-            self.feed.change(|life| life.window.begin_care());
+            self.feed.note(PrefetchEvent::NearDeliveryLimit);
         }
-    }
-
-    /// Starts a consumer with the prefetch that the window asks for now.
-    pub(super) async fn resume(
-        &mut self,
-        predecessor: Option<&Source>,
-    ) -> Result<Arc<Source>, Error> {
-        let wanted: u16 = self.feed.read(|life| life.window.prefetch());
-        let source = self
-            .bookmark
-            .resume(&self.pool, wanted, predecessor)
-            .await?;
-        self.changes.applied = wanted;
-        Ok(source)
     }
 
     /// Cancels the consumer and starts its successor. Returns `None` if the consumer goes on for now.
@@ -153,7 +123,7 @@ impl Owner {
         // Each consumer of a stream gets all messages, so the successor takes over at once. Its
         // unread deliveries could keep the old consumer's cancel-ok from being read.
         if self.feed.is_stream() {
-            return match self.resume(Some(old)).await {
+            return match self.bookmark.resume(&self.pool, Some(old)).await {
                 Ok(successor) => Some(Step::Successor(successor)),
                 // The stream is deleted, although the broker's cancel has not arrived.
                 Err(error) if Verdict::of(&error) == Verdict::Gone => {
@@ -168,13 +138,12 @@ impl Owner {
         // Two consumers at a time share the messages, which mixes up their order. But an
         // auto-delete queue needs a consumer at all times.
         let overlaps: bool = may_be_auto_delete(self.shared.topology.facts(self.feed.queue()));
-        // A successor that nobody may read yet must not stall the connection before the cancel-ok.
-        if overlaps && self.feed.read(|life| life.window.prefetch()) == 0 {
-            let fitting: u16 = Consume::DEFAULT_PREFETCH.max(self.changes.applied);
-            self.feed.change(|life| life.window.set_fitting(fitting));
-        }
-        if overlaps && !self.start_successor(old).await {
-            return None;
+        if overlaps {
+            // Nobody may read from the successor before the cancel-ok.
+            self.feed.note(PrefetchEvent::MustNotStall);
+            if !self.start_successor(old).await {
+                return None;
+            }
         }
         if old.is_near_limit && old.broker.counts_requeues {
             self.cancel_when_full(old, consumer).await;
@@ -241,7 +210,7 @@ impl Owner {
     }
 
     async fn start_successor(&mut self, old: &Source) -> bool {
-        match self.resume(Some(old)).await {
+        match self.bookmark.resume(&self.pool, Some(old)).await {
             Ok(successor) => self.changes.successor = Some(successor),
             Err(error) => self.postpone_change(&error),
         }
@@ -259,7 +228,7 @@ impl Owner {
     async fn until_read(&self, old: &Source) -> Result<(), ConsumerEnd> {
         let successor = self.changes.successor.as_ref();
         let successor_ended = async {
-            match successor.and_then(|it| it.consumer.as_ref()) {
+            match successor.and_then(|source| source.consumer.as_ref()) {
                 Some(consumer) => consumer.ended().await,
                 None => pending().await,
             }
