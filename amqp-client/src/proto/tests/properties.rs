@@ -166,9 +166,11 @@ proptest! {
                     }
                     let publication = publication(message);
                     let in_flight = session.status(id).in_flight;
+                    let bytes = model.open_bytes() + publication.message.body().len();
+                    let has_room = in_flight < 20 && bytes <= 200;
                     match session.try_publish(id, publication.clone()) {
                         Ok(publish_number) => {
-                            prop_assert!(in_flight < 20);
+                            prop_assert!(has_room);
                             let tag = session.status(id).last;
                             // The timeout of the publish starts at the next `transmit`.
                             session.transmit();
@@ -182,7 +184,7 @@ proptest! {
                                 false => NotSent::Full,
                             };
                             prop_assert_eq!(error, expected);
-                            prop_assert!(in_flight >= 20 || model.open_bytes() > 100);
+                            prop_assert!(!has_room);
                         }
                     }
                 }
