@@ -1,8 +1,10 @@
-//! Tracks the publishes of a channel in confirm mode: the limits, the answers of the broker, and the deadlines.
+//! Tracks the publishes of a channel in confirm mode: the limits, the answers of the broker, and
+//! the deadlines.
 //!
-//! A publish is *open* until it has an outcome, and *settled* afterwards. An open publish is *in flight*. A publish
-//! that is settled without a confirm, for example after a timeout, stays in flight until its confirm arrives. The
-//! *owner* is the code that drives the connection and takes the outcomes.
+//! A publish is *open* until its [`life`] ends with an outcome, and *settled* afterwards. An open
+//! publish is *in flight*. A publish that is settled without a confirm, for example after a
+//! timeout, stays in flight until its confirm arrives. The *owner* is the code that drives the
+//! connection and takes the outcomes.
 
 #![expect(
     clippy::arithmetic_side_effects,
@@ -10,19 +12,22 @@
 )]
 
 mod by_id;
+mod life;
 mod outcomes;
 mod packing;
 mod returns;
-mod round_trip;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
 use self::by_id::ById;
+pub(crate) use self::life::ConfirmKind;
+pub(crate) use self::life::ConfirmKind as Verdict;
+use self::life::{Hold, Open, OpenState, PublishEvent};
+use self::outcomes::Outcomes;
 pub use self::outcomes::PublishData;
-use self::outcomes::{COMPACTION_THRESHOLD, Ending, Hold, Open, Outcomes};
-pub(crate) use self::outcomes::{Report, Verdict};
+pub(crate) use self::outcomes::Report;
 use self::packing::Packer;
 pub(crate) use self::returns::{IncomingReturn, ReturnOf};
 use super::after;
@@ -36,13 +41,17 @@ use crate::error::{Closed, Violation};
 use crate::message::{Message, Publication, Unsent};
 use crate::outcome::{Outcome, UnknownReason};
 
+/// A list of deadlines up to this length is not compacted.
+const COMPACTION_THRESHOLD: usize = 64;
+
 /// The state of a channel in confirm mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct ConfirmStatus {
     /// The number of publishes in flight.
     pub in_flight: usize,
-    /// The total body size of the publishes that have no outcome yet. Publishes that timed out do not count.
+    /// The total body size of the publishes that have no outcome yet. Publishes that timed out do
+    /// not count.
     pub bytes_in_flight: usize,
     /// The sequence number of the last publish, or 0 if nothing has been published.
     pub last: u64,
@@ -52,19 +61,20 @@ pub struct ConfirmStatus {
     pub(crate) has_later_confirm: bool,
 }
 
-/// Tracks each publish of one channel until the owner has taken its outcome. A publish is either in `open` or in
-/// `outcomes`.
+/// Tracks each publish of one channel until the owner has taken its outcome. A publish is either in
+/// `open` or in `outcomes`.
 #[derive(Debug)]
 pub(crate) struct Publishes<P> {
     options: ConfirmOptions,
-    /// Publishes that the broker has not confirmed.
     open: TagRing<Open<P>>,
-    outcomes: Outcomes<P>,
-    /// Publishes that were settled as `Unknown`, for example after a timeout. They count against `max_in_flight` until
-    /// the broker confirms them.
+    /// An index of the open publishes in the state `Acked`.
+    holds: BTreeSet<(Hold, u64)>,
+    outcomes: Outcomes,
+    /// The confirms that the broker still owes for settled publishes, for example after a timeout.
+    /// They count against `max_in_flight`, even after the owner has taken the outcome.
     late: BTreeSet<u64>,
-    /// The confirm deadlines, oldest first. Each entry has the sequence number of the last publish to which the
-    /// deadline applies. A call to `start_confirm_timeouts` adds at most one entry.
+    /// The confirm deadlines, oldest first. Each entry has the sequence number of the last publish
+    /// to which the deadline applies. A call to `start_confirm_timeouts` adds at most one entry.
     deadlines: VecDeque<(u64, Instant)>,
     /// The sequence number of the last publish that has a deadline.
     last_with_deadline: u64,
@@ -74,8 +84,12 @@ pub(crate) struct Publishes<P> {
     packer: Packer,
     /// Whether a return without a number has had the exchange, routing key and body of a publish.
     has_seen_alike_return: bool,
-    hold: Option<Hold>,
-    /// Whether a round trip has been started and has not ended.
+    returns_before_ack: bool,
+    /// Where the last confirm with `multiple` has ended, so that the next skips the held publishes.
+    confirmed_through: u64,
+    /// The number of round trips that have been started.
+    round_trips: u64,
+    /// Whether the last one has not ended.
     is_in_round_trip: bool,
 }
 
@@ -92,22 +106,19 @@ pub enum PublishState<'a, P> {
 impl<P: PublishData> Publishes<P> {
     pub(crate) fn new(options: ConfirmOptions, broker: Behaviour) -> Self {
         Publishes {
-            hold: match broker.returns_before_ack {
-                true => options.return_wait.map(Hold::For),
-                false => Some(Hold::RoundTrip),
-            },
+            returns_before_ack: broker.returns_before_ack,
+            confirmed_through: 0,
+            round_trips: 0,
             is_in_round_trip: false,
             has_seen_alike_return: false,
             packer: Packer::default(),
             by_id: ById::new(&options, broker),
             options,
             open: TagRing::new(),
+            holds: BTreeSet::new(),
             outcomes: Outcomes {
                 acked: Numbers::new(),
                 settled: BTreeMap::new(),
-                awaiting_return: BTreeMap::new(),
-                return_deadlines: VecDeque::new(),
-                unproven: BTreeMap::new(),
                 bytes: 0,
                 counts: Counts::default(),
             },
@@ -120,9 +131,9 @@ impl<P: PublishData> Publishes<P> {
 
     // ----- in-flight limits -----
 
-    /// Whether the in-flight limits allow the message to be published now. A body larger than `max_bytes` is allowed if
-    /// no other bytes are in flight. If messages carry no `x-return-number` header, only one mandatory publish may be
-    /// in flight.
+    /// Whether the in-flight limits allow the message to be published now. A body larger than
+    /// `max_bytes` is allowed if no other bytes are in flight. If messages carry no
+    /// `x-return-number` header, only one mandatory publish may be in flight.
     #[inline]
     pub(crate) fn has_room(&self, need: RoomNeeded) -> bool {
         let bytes = self.outcomes.bytes.saturating_add(need.body_len);
@@ -135,10 +146,7 @@ impl<P: PublishData> Publishes<P> {
 
     /// Whether the last mandatory publish may still be returned.
     fn last_mandatory_may_be_returned(&self) -> bool {
-        let last = &self.last_mandatory;
-        self.open.contains(*last)
-            || self.late.contains(last)
-            || self.outcomes.awaiting_return.contains_key(last)
+        self.open.contains(self.last_mandatory) || self.late.contains(&self.last_mandatory)
     }
 
     /// The number of publishes in flight, including those that timed out.
@@ -148,19 +156,20 @@ impl<P: PublishData> Publishes<P> {
     }
 
     pub(crate) fn has_later_confirm(&self) -> bool {
-        let oldest: Option<u64> = self.late.first().copied().or_else(|| self.open.first());
-        let unconfirmed: usize = self.open.len().saturating_add(self.late.len());
+        let first_open = || self.unconfirmed().next().map(|(seq, _)| seq);
+        let oldest: Option<u64> = self.late.first().copied().or_else(first_open);
+        let unconfirmed: usize = self.in_flight() - self.holds.len();
         oldest.is_some_and(|oldest| self.next_seq().0.saturating_sub(oldest) > unconfirmed as u64)
     }
 
     /// The number of publishes without an outcome.
     #[inline]
     pub(crate) fn unsettled(&self) -> usize {
-        self.open.len() + self.outcomes.awaiting_return.len()
+        self.open.len()
     }
 
-    /// Whether timed-out publishes prevent the message from being published. If they do, only a late confirm can
-    /// unblock the message.
+    /// Whether timed-out publishes prevent the message from being published. If they do, only a
+    /// late confirm can unblock the message.
     pub(crate) fn is_blocked_by_timeouts(&self, need: RoomNeeded) -> bool {
         let one_at_a_time = need.mandatory && !self.options.adds_return_number;
         self.late.len() >= self.options.max_in_flight
@@ -189,14 +198,12 @@ impl<P: PublishData> Publishes<P> {
     /// Whether acked publishes wait for a possible late basic.return.
     #[inline]
     pub(crate) fn awaits_returns(&self) -> bool {
-        !self.outcomes.awaiting_return.is_empty()
+        !self.holds.is_empty()
     }
 
     /// Whether every publish up to and including `seq` has its outcome.
     pub(crate) fn settled_through(&self, seq: PublishSeq) -> bool {
-        let awaiting_return = self.outcomes.awaiting_return.first_key_value();
-        let first = [self.open.first(), awaiting_return.map(|(first, _)| *first)];
-        first.into_iter().flatten().all(|first| first > seq.0)
+        self.open.first().is_none_or(|first| first > seq.0)
     }
 
     /// The number of entries in memory, including empty entries.
@@ -206,8 +213,7 @@ impl<P: PublishData> Publishes<P> {
             + self.late.len()
             + self.deadlines.capacity()
             + self.outcomes.settled.len()
-            + self.outcomes.return_deadlines.len()
-            + self.outcomes.unproven.len()
+            + self.holds.len()
     }
 
     // ----- calls from the owner -----
@@ -236,7 +242,7 @@ impl<P: PublishData> Publishes<P> {
             publication: unsent.take(),
             data,
             start,
-            returned: None,
+            state: OpenState::Sent,
             is_packed: false,
             is_known_by_id: return_number.is_none(),
             forgotten: false,
@@ -256,7 +262,8 @@ impl<P: PublishData> Publishes<P> {
         self.outcomes.acked.remove(seq.0)
     }
 
-    /// Returns the state of a publish. If the publish is settled, this call removes its stored outcome.
+    /// Returns the state of a publish. If the publish is settled, this call removes its stored
+    /// outcome.
     pub(crate) fn publish_state(&mut self, seq: PublishSeq) -> PublishState<'_, P> {
         if self.take_acked(seq) {
             return PublishState::Settled(Outcome::Acked);
@@ -264,7 +271,7 @@ impl<P: PublishData> Publishes<P> {
         if let Some(outcome) = self.outcomes.settled.remove(&seq.0) {
             return PublishState::Settled(outcomes::for_the_owner(outcome));
         }
-        match self.unsettled_mut(seq.0) {
+        match self.open.get_mut(seq.0) {
             Some(open) => PublishState::Open(&mut open.data),
             None => PublishState::Missing,
         }
@@ -273,7 +280,7 @@ impl<P: PublishData> Publishes<P> {
     /// Packs the body of a new publish with other small ones, if that pays. Returns its data.
     #[inline]
     pub(crate) fn pack(&mut self, seq: PublishSeq) -> Option<&mut P> {
-        let in_flight: usize = self.open.len();
+        let in_flight: usize = self.open.len() - self.holds.len();
         let open: &mut Open<P> = self.open.get_mut(seq.0)?;
         open.is_packed = self
             .packer
@@ -281,17 +288,10 @@ impl<P: PublishData> Publishes<P> {
         Some(&mut open.data)
     }
 
-    fn unsettled_mut(&mut self, seq: u64) -> Option<&mut Open<P>> {
-        match self.outcomes.awaiting_return.get_mut(&seq) {
-            Some(open) => Some(open),
-            None => self.open.get_mut(seq),
-        }
-    }
-
-    /// Records that the owner will not take the outcome. Returns the publish's [`PublishData`], or the default if the
-    /// publish is already settled.
+    /// Records that the owner will not take the outcome. Returns the publish's [`PublishData`], or
+    /// the default if the publish is already settled.
     pub(crate) fn forget(&mut self, seq: PublishSeq, report: &mut Report<'_, P>) -> P {
-        if let Some(open) = self.unsettled_mut(seq.0) {
+        if let Some(open) = self.open.get_mut(seq.0) {
             open.forgotten = true;
             return std::mem::take(&mut open.data);
         }
@@ -305,15 +305,15 @@ impl<P: PublishData> Publishes<P> {
 
     // ----- frames from the broker -----
 
-    /// Handles an ack or nack for the publish `tag`. If `multiple` is set, the confirm also applies to all earlier
-    /// publishes. RabbitMQ's `multiple` may include publishes that were confirmed before, so only the first ack or nack
-    /// for a publish counts.
+    /// Handles an ack or nack for the publish `tag`. If `multiple` is set, the confirm also applies
+    /// to all earlier publishes. RabbitMQ's `multiple` may include publishes that were confirmed
+    /// before, so only the first ack or nack for a publish counts.
     #[inline]
     pub(crate) fn recv_confirm(
         &mut self,
         tag: u64,
         multiple: bool,
-        verdict: Verdict,
+        kind: ConfirmKind,
         now: Instant,
         report: &mut Report<'_, P>,
     ) -> Result<(), Violation> {
@@ -324,18 +324,20 @@ impl<P: PublishData> Publishes<P> {
             1.. if tag <= last => tag,
             _ => return Err(Violation::UnknownConfirm { tag, last }),
         };
-        let hold: Option<(&Hold, Instant)> = self.hold.as_ref().map(|hold| (hold, now));
-        // If `tag` is the oldest unconfirmed publish, the confirm has the same effect with or without `multiple`.
-        let first = self.open.first().unwrap_or(u64::MAX);
-        if multiple || tag == first {
-            let (open, outcomes) = (&mut self.open, &mut self.outcomes);
-            open.remove_through_in_place(tag, |seq, entry| {
-                outcomes.confirm(seq, entry, verdict, hold, report);
+        // Without a hold, a confirm ends the life in each state, so the usual case skips `apply`.
+        if !self.returns_before_ack {
+            let hold: Hold = Hold::RoundTrip(self.round_trips + 1);
+            self.confirm_or_hold(tag, multiple, kind, hold, report);
+        } else if let Some(hold) = self.return_wait(now) {
+            self.confirm_or_hold(tag, multiple, kind, hold, report);
+        } else if multiple || self.open.first() == Some(tag) {
+            // For the oldest publish, a confirm has the same effect with or without `multiple`.
+            self.open.remove_through_in_place(tag, |seq, entry| {
+                self.outcomes.confirm(seq, entry, kind, report);
             });
         } else {
             let mut entry = self.open.remove(tag);
-            self.outcomes
-                .confirm(tag, &mut entry, verdict, hold, report);
+            self.outcomes.confirm(tag, &mut entry, kind, report);
         }
         if !self.late.is_empty() {
             self.recv_late_confirm(tag, multiple);
@@ -344,7 +346,52 @@ impl<P: PublishData> Publishes<P> {
         Ok(())
     }
 
-    /// Removes the confirmed publishes from `late`, so that they no longer count against `max_in_flight`.
+    #[cold]
+    fn confirm_or_hold(
+        &mut self,
+        tag: u64,
+        multiple: bool,
+        kind: ConfirmKind,
+        hold: Hold,
+        report: &mut Report<'_, P>,
+    ) {
+        if !multiple {
+            return self.apply(tag, PublishEvent::Confirm(kind, hold), report);
+        }
+        while let Some(seq) = self.next_open(self.confirmed_through, tag) {
+            self.apply(seq, PublishEvent::Confirm(kind, hold), report);
+            self.confirmed_through = seq;
+        }
+    }
+
+    /// Takes an open publish one step through its life, and keeps the indices up to date.
+    fn apply(&mut self, seq: u64, event: PublishEvent, report: &mut Report<'_, P>) {
+        let Some(open) = self.open.get_mut(seq) else {
+            return;
+        };
+        if let OpenState::Acked(hold) = open.state {
+            self.holds.remove(&(hold, seq));
+        }
+        if let Some(confirm) = open.step(event) {
+            if confirm.is_err() && !open.is_acked() {
+                self.late.insert(seq);
+            }
+            let mut entry = self.open.remove(seq);
+            self.outcomes.settle(seq, &mut entry, confirm, report);
+            self.drop_settled_deadlines();
+        } else if let OpenState::Acked(hold) = open.state {
+            self.holds.insert((hold, seq));
+        }
+    }
+
+    /// The first open publish after `previous`, up to and including `last`.
+    fn next_open(&self, previous: u64, last: u64) -> Option<u64> {
+        let (seq, _) = self.open.iter_after(previous).next()?;
+        (seq <= last).then_some(seq)
+    }
+
+    /// Removes the confirmed publishes from `late`, so that they no longer count against
+    /// `max_in_flight`.
     #[cold]
     fn recv_late_confirm(&mut self, tag: u64, multiple: bool) {
         let before = self.late.len();
@@ -361,10 +408,37 @@ impl<P: PublishData> Publishes<P> {
         let first_open = self.open.first().unwrap_or(u64::MAX);
         while let Some((last_seq, _)) = self.deadlines.front()
             && *last_seq < first_open
-            && (self.outcomes.unproven.first_key_value()).is_none_or(|(first, _)| last_seq < first)
         {
             self.deadlines.pop_front();
         }
+    }
+
+    // ----- holds -----
+
+    /// Starts a round trip for all acks so far, if they need one and none is under way. Returns
+    /// whether the channel has to send a method for it.
+    pub(crate) fn start_round_trip(&mut self) -> bool {
+        let is_needed = || matches!(self.holds.last(), Some((Hold::RoundTrip(_), _)));
+        if self.returns_before_ack || self.is_in_round_trip || !is_needed() {
+            return false;
+        }
+        self.is_in_round_trip = true;
+        self.round_trips += 1;
+        true
+    }
+
+    /// Handles the reply to that method.
+    pub(crate) fn end_round_trip(&mut self, now: Instant, report: &mut Report<'_, P>) {
+        self.is_in_round_trip = false;
+        let ended: Hold = Hold::RoundTrip(self.round_trips);
+        while let Some(&(_, seq)) = self.holds.range((ended, 0)..=(ended, u64::MAX)).next() {
+            self.apply(seq, PublishEvent::HoldEnded(self.return_wait(now)), report);
+        }
+    }
+
+    #[inline]
+    fn return_wait(&self, now: Instant) -> Option<Hold> {
+        Some(Hold::Until(after(now, self.options.return_wait?)))
     }
 
     // ----- deadlines and closing -----
@@ -381,20 +455,17 @@ impl<P: PublishData> Publishes<P> {
         }
     }
 
-    /// Removes the deadlines of settled publishes when the list has grown long. Deadlines are normally removed only
-    /// from the front of the list. Without compaction, one unconfirmed publish would keep all later deadlines in
-    /// memory.
+    /// Removes the deadlines of settled publishes when the list has grown long. Deadlines are
+    /// normally removed only from the front of the list. Without compaction, one unconfirmed
+    /// publish would keep all later deadlines in memory.
     fn compact_deadlines(&mut self) {
         if self.deadlines.len() <= COMPACTION_THRESHOLD + 2 * self.unsettled() {
             return;
         }
         let mut open = self.open.iter_after(0).map(|(seq, _)| seq).peekable();
-        let mut unproven = self.outcomes.unproven.keys().copied().peekable();
         self.deadlines.retain(|(last_seq, _)| {
             let mut needed = false;
-            while open.next_if(|seq| seq <= last_seq).is_some()
-                || unproven.next_if(|seq| seq <= last_seq).is_some()
-            {
+            while open.next_if(|seq| seq <= last_seq).is_some() {
                 needed = true;
             }
             needed
@@ -404,58 +475,48 @@ impl<P: PublishData> Publishes<P> {
     /// The time at which [`expire`](Self::expire) has to be called.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         let confirm_deadline = self.deadlines.front().map(|(_, at)| *at);
-        let return_deadline = self
-            .outcomes
-            .return_deadlines
-            .front()
-            .map(|(_, return_deadline)| *return_deadline);
+        let return_deadline: Option<Instant> = match self.holds.first() {
+            Some((Hold::Until(at), _)) => Some(*at),
+            Some((Hold::RoundTrip(_), _)) | None => None,
+        };
         confirm_deadline.into_iter().chain(return_deadline).min()
     }
 
-    /// Handles deadlines up to `now`: publishes time out if their confirm or their round trip is missing, and
-    /// `wait_for_returns` ends.
+    /// Handles deadlines up to `now`: publishes time out if their confirm or their round trip is
+    /// missing, and `wait_for_returns` ends.
     pub(crate) fn expire(&mut self, now: Instant, report: &mut Report<'_, P>) {
+        let mut previous: u64 = 0;
         while let Some(&(last_seq, _)) = self.deadlines.front().filter(|(_, at)| *at <= now) {
             self.deadlines.pop_front();
-            let Publishes {
-                open,
-                outcomes,
-                late,
-                ..
-            } = self;
-            open.remove_through(last_seq, |seq, open| {
-                late.insert(seq);
-                outcomes.settle(seq, open, Ending::GaveUp(UnknownReason::TimedOut), report);
-            });
-            while let Some(first) = outcomes.unproven.first_entry()
-                && *first.key() <= last_seq
-            {
-                let (seq, _) = first.remove_entry();
-                outcomes.settle_held(seq, Ending::GaveUp(UnknownReason::TimedOut), report);
+            while let Some(seq) = self.next_open(previous, last_seq) {
+                self.apply(seq, PublishEvent::GiveUp(UnknownReason::TimedOut), report);
+                previous = seq;
             }
         }
-        while let Some(&(seq, _)) = self
-            .outcomes
-            .return_deadlines
-            .front()
-            .filter(|(_, return_deadline)| *return_deadline <= now)
+        while let Some(&(Hold::Until(at), seq)) = self.holds.first()
+            && at <= now
         {
-            self.outcomes.return_deadlines.pop_front();
-            self.outcomes.settle_held(seq, Ending::Ack, report);
+            self.apply(seq, PublishEvent::HoldEnded(None), report);
         }
+    }
+
+    fn unconfirmed(&self) -> impl Iterator<Item = (u64, &Open<P>)> {
+        self.open.iter_after(0).filter(|(_, open)| !open.is_acked())
     }
 
     /// The publishes that the broker has not confirmed.
     pub(super) fn publications(&self) -> impl Iterator<Item = &Publication> {
-        self.open.iter_after(0).map(|(_, open)| &open.publication)
+        self.unconfirmed().map(|(_, open)| &open.publication)
     }
 
     /// Settles all remaining publishes because the channel has ended.
     ///
-    /// `is_only_publish` is true if only one publish was in flight, so that no other publish can have caused the close.
+    /// `is_only_publish` is true if only one publish was in flight, so that no other publish can
+    /// have caused the close.
     ///
-    /// A publish that caused the close gets the reason [`UnknownReason::Refused`]. For every other publish,
-    /// `unknown_reason` chooses the reason from the publish's offset in the outgoing stream.
+    /// A publish that caused the close gets the reason [`UnknownReason::Refused`]. For every other
+    /// publish, `unknown_reason` chooses the reason from the publish's offset in the outgoing
+    /// stream.
     pub(crate) fn end(
         &mut self,
         closed: &Arc<Closed>,
@@ -464,28 +525,25 @@ impl<P: PublishData> Publishes<P> {
         report: &mut Report<'_, P>,
     ) {
         let is_named = closed.is_about_a_publish() && closed.singles_out(self.publications());
-        let (open, outcomes) = (&mut self.open, &mut self.outcomes);
-        // The broker has acked the publishes in `awaiting_return`, so it cannot have refused them.
-        for (seq, open) in std::mem::take(&mut outcomes.awaiting_return) {
-            let reason = unknown_reason(open.start);
-            outcomes.settle(seq, open, Ending::GaveUp(reason), report);
-        }
-        open.remove_all(|seq, open| {
+        self.open.remove_all(|seq, open| {
             let is_cause = is_only_publish && closed.is_about_a_publish()
                 || is_named && closed.may_name(&open.publication);
-            let reason = match is_cause {
+            // The broker cannot have refused a publish that it has acked.
+            let reason = match is_cause && !open.is_acked() {
                 true => UnknownReason::Refused(closed.clone()),
                 false => unknown_reason(open.start),
             };
-            outcomes.settle(seq, open, Ending::GaveUp(reason), report);
+            let entry = &mut Some(open);
+            self.outcomes.settle(seq, entry, Err(reason), report);
         });
-        outcomes.unproven.clear();
+        self.holds.clear();
         self.late.clear();
         self.deadlines.clear();
     }
 }
 
-/// The attributes of a message that determine whether it fits within the in-flight limits and the outgoing buffer.
+/// The attributes of a message that determine whether it fits within the in-flight limits and the
+/// outgoing buffer.
 #[derive(Debug, Clone, Copy)]
 pub struct RoomNeeded {
     /// The length of the body in bytes.

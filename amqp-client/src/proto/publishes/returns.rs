@@ -1,12 +1,12 @@
 //! Finds the publish to which a returned message belongs.
 //!
-//! A basic.return has no delivery tag, so a mandatory message carries its sequence number in the header
-//! `x-return-number`, unless it is [known by its id](super::by_id).
+//! A basic.return has no delivery tag, so a mandatory message carries its sequence number in the
+//! header `x-return-number`, unless it is [known by its id](super::by_id).
 
 use amqp_codec::{ReplyCode, ShortStr};
 
 use super::by_id::id_of;
-use super::outcomes::{Ending, Open, ReturnReason};
+use super::life::{Open, PublishEvent, ReturnReason};
 use super::{PublishData, Publishes, Report};
 use crate::message::{Message, Publication, Unsent};
 use crate::outcome::UnknownReason;
@@ -22,8 +22,8 @@ pub(crate) struct IncomingReturn<'a> {
     /// The exchange and the routing key.
     pub(crate) route: [&'a [u8]; 2],
     pub(crate) body: &'a [u8],
-    /// The value of `Publishes::next_seq` when basic.return arrived. The return must belong to a publish with a lower
-    /// sequence number.
+    /// The value of `Publishes::next_seq` when basic.return arrived. The return must belong to a
+    /// publish with a lower sequence number.
     pub(crate) next_seq: u64,
 }
 
@@ -83,35 +83,27 @@ impl<P: PublishData> Publishes<P> {
         self.by_id.is_on = false;
         let number: Option<u64> = match self.options.adds_return_number {
             true => returned.number,
-            // Without the header, only one mandatory publish is in flight at a time, so the return belongs to that
-            // publish.
+            // Without the header, only one mandatory publish is in flight at a time, so the return
+            // belongs to that publish.
             false => Some(self.last_mandatory),
         };
         let number: Option<u64> = number.filter(|number| (1..returned.next_seq).contains(number));
         let Some(number) = number.or_else(|| self.find_without_number(&returned, report)) else {
             return ReturnOf::Unknown;
         };
+        if self.open.get(number).is_none_or(Open::is_returned) {
+            self.outcomes.counts.late_returns += 1;
+            return ReturnOf::Settled(PublishSeq(number));
+        }
         let IncomingReturn { code, text, .. } = returned;
-        let return_reason = Some(Box::new(ReturnReason { code, text }));
-        if let Some(open) = self.outcomes.awaiting_return.get_mut(&number) {
-            open.returned = return_reason;
-            self.outcomes.settle_held(number, Ending::Ack, report);
-            return ReturnOf::Open;
-        }
-        match self.open.get_mut(number) {
-            Some(open) if open.returned.is_none() => {
-                open.returned = return_reason;
-                ReturnOf::Open
-            }
-            Some(_) | None => {
-                self.outcomes.counts.late_returns += 1;
-                ReturnOf::Settled(PublishSeq(number))
-            }
-        }
+        let reason: Box<ReturnReason> = Box::new(ReturnReason { code, text });
+        self.apply(number, PublishEvent::Return(reason), report);
+        ReturnOf::Open
     }
 
-    /// Returns the sequence number of a returned message without a valid `x-return-number`, if its id leaves no doubt.
-    /// Otherwise each publish to which the return could belong gets the outcome `Unknown`.
+    /// Returns the sequence number of a returned message without a valid `x-return-number`, if its
+    /// id leaves no doubt. Otherwise each publish to which the return could belong gets the outcome
+    /// `Unknown`.
     #[cold]
     fn find_without_number(
         &mut self,
@@ -125,23 +117,24 @@ impl<P: PublishData> Publishes<P> {
         let may_match = |open: &Open<P>| {
             let message: &Message = &open.publication.message;
             message.is_mandatory()
-                && open.returned.is_none()
+                && !open.is_returned()
                 && (open.is_known_by_id || !had_no_number)
                 && (id.is_none() || id_of(message).as_ref() == id)
         };
-        let held = self.outcomes.awaiting_return.iter();
-        let (alike, others): (Vec<_>, Vec<_>) = (held.map(|(seq, open)| (*seq, open)))
-            .chain(self.open.iter_after(0))
+        let (alike, others): (Vec<_>, Vec<_>) = self
+            .open
+            .iter_after(0)
             .filter(|(seq, open)| *seq < returned.next_seq && may_match(open))
             .partition(|(_, open)| returned.looks_like(&open.publication));
-        // An unknown outcome leads to a retry, so it must spare the messages that were routed. But if no return has
-        // ever been alike, the broker may change more than the properties.
+        // An unknown outcome leads to a retry, so it must spare the messages that were routed. But
+        // if no return has ever been alike, the broker may change more than the properties.
         self.has_seen_alike_return |= !alike.is_empty();
         let suspects: Vec<(u64, &Open<P>)> = match self.has_seen_alike_return {
             true => alike,
             false => others,
         };
-        let candidates: Vec<(u64, bool)> = (suspects.into_iter())
+        let candidates: Vec<(u64, bool)> = suspects
+            .into_iter()
             .map(|(seq, open)| (seq, open.is_known_by_id))
             .collect();
         match (id, candidates.as_slice()) {
@@ -149,16 +142,10 @@ impl<P: PublishData> Publishes<P> {
             (Some(_), []) => self.outcomes.counts.late_returns += 1,
             _ => {}
         }
-        let gave_up = || Ending::GaveUp(UnknownReason::UnknownReturn);
         for (seq, _) in candidates {
-            if let Some(open) = self.open.remove(seq) {
-                self.late.insert(seq);
-                self.outcomes.settle(seq, open, gave_up(), report);
-            } else {
-                self.outcomes.settle_held(seq, gave_up(), report);
-            }
+            let event = PublishEvent::GiveUp(UnknownReason::UnknownReturn);
+            self.apply(seq, event, report);
         }
-        self.drop_settled_deadlines();
         None
     }
 }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use super::*;
 use crate::counts::Counts;
 use crate::proto::event::Events;
-use crate::proto::publishes::{self, IncomingReturn, Report, Verdict};
+use crate::proto::publishes::{self, ConfirmKind, IncomingReturn, Report};
 
 /// Whether the outcome of the publish causes an event.
 #[derive(Debug, Default, Clone, Copy, PartialEq)]
@@ -67,20 +67,20 @@ impl Fixture {
         act(&mut self.publishes, report)
     }
 
-    fn confirm(&mut self, tag: u64, multiple: bool, verdict: Verdict) {
+    fn confirm(&mut self, tag: u64, multiple: bool, kind: ConfirmKind) {
         let now = self.now;
         self.with_report(|publishes, report| {
-            publishes.recv_confirm(tag, multiple, verdict, now, report)
+            publishes.recv_confirm(tag, multiple, kind, now, report)
         })
         .expect("a publish has this number");
     }
 
     fn ack(&mut self, tag: u64, multiple: bool) {
-        self.confirm(tag, multiple, Verdict::Ack);
+        self.confirm(tag, multiple, ConfirmKind::Ack);
     }
 
     fn nack(&mut self, tag: u64, multiple: bool) {
-        self.confirm(tag, multiple, Verdict::Nack);
+        self.confirm(tag, multiple, ConfirmKind::Nack);
     }
 
     /// Takes the outcome of a publish, which must be `Acked`.
