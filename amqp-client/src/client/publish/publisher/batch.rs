@@ -45,14 +45,17 @@ pub struct Batch {
     messages: Vec<(Publication, Invalid)>,
 }
 
-impl Batch {
-    pub(super) fn new(publisher: Publisher) -> Self {
+impl Publisher {
+    /// Returns an empty batch. Its messages are published together, in order.
+    pub fn batch(&self) -> Batch {
         Batch {
-            publisher,
+            publisher: self.clone(),
             messages: Vec::new(),
         }
     }
+}
 
+impl Batch {
     /// Adds a message to the batch. If the message is invalid, [`finish`](Self::finish) reports the error.
     pub fn add<'e, 'k, E, K>(&mut self, exchange: E, routing_key: K, message: Message)
     where
@@ -73,16 +76,16 @@ impl Batch {
     #[must_use = "check the results to see which messages were confirmed"]
     pub async fn finish(self) -> Vec<Result<Published, PublishFailure>> {
         let publisher: Publisher = self.publisher.for_batch();
-        let Publisher { client, options } = &publisher;
+        let (client, options) = (&publisher.client, &publisher.options);
         let began: Instant = Instant::now();
         let mut started = Vec::with_capacity(self.messages.len());
         for (mut publication, invalid) in self.messages {
             let origin: IdOrigin = id_origin(&publication.message);
             let id: ShortStr<'static> = options.defaults.prepare(client, &mut publication);
             let record: PublishRecord<'_> = PublishRecord::new(&client.recorder, &publication);
-            let number: u64 = options.queue.next_number();
+            let number: u64 = publisher.queue.next_number();
             let publish: Box<Publish> =
-                Publish::new(&publisher, number, publication, origin, began);
+                Publish::new(client, options, number, publication, origin, began);
             let original: Arc<Publication> = publish.original.clone();
             let ticket = Ticket::if_valid(&publisher, publish, invalid);
             started.push((id, record, original, ticket));

@@ -7,14 +7,15 @@ use std::sync::atomic::Ordering;
 
 use tokio::time::Instant;
 
-use super::Publisher;
-use super::options::Options;
-use super::unroutable::reroute;
+use super::options::{Options, OwnLane};
+use super::unroutable::Unroutable;
 use crate::api::Confirm;
 use crate::client::publish::attempts::{Attempts, Next};
 use crate::client::publish::deadline::before;
 use crate::client::publish::decision::{Neighbours, Phase};
 use crate::client::publish::failure::{FailureReason, NotSentReason, needs_new_channel};
+use crate::client::publish::prepare::avoid_false_return;
+use crate::client::publish::state::PublishState;
 use crate::client::session::connections::{Connections, Route};
 use crate::client::session::lazy::Opened;
 use crate::client::session::pool::{Lease, Pool, StreamId};
@@ -22,11 +23,13 @@ use crate::error::{Error, ErrorKind, NotSent};
 use crate::message::{IdOrigin, Publication};
 use crate::outcome::UnknownReason;
 
-/// The header that marks a message as a possible duplicate: see [`Publisher::mark_duplicates`].
+/// The header that marks a message as a possible duplicate: see
+/// [`Publisher::mark_duplicates`](crate::Publisher::mark_duplicates).
 pub const POSSIBLE_DUPLICATE: &str = "x-possible-duplicate";
 
 pub(super) struct Publish {
-    pub(super) publisher: Publisher,
+    pub(super) client: Arc<PublishState>,
+    pub(super) options: Arc<Options>,
     /// Its place in the order of all publishes of the client.
     pub(super) number: u64,
     /// The message as the caller gets it back after a failure.
@@ -56,15 +59,16 @@ pub(super) struct AttemptChannel {
 
 impl Publish {
     pub(super) fn new(
-        publisher: &Publisher,
+        client: &Arc<PublishState>,
+        options: &Arc<Options>,
         number: u64,
         publication: Publication,
         id_origin: IdOrigin,
         began: Instant,
     ) -> Box<Self> {
-        let options: &Options = &publisher.options;
         Box::new(Publish {
-            publisher: publisher.clone(),
+            client: client.clone(),
+            options: options.clone(),
             number,
             original: Arc::new(publication),
             rerouted: None,
@@ -79,7 +83,7 @@ impl Publish {
     }
 
     pub(super) fn placement(&self) -> Placement {
-        let Publisher { client, options } = &self.publisher;
+        let (client, options) = (&self.client, &self.options);
         let is_suspect: bool =
             self.attempts.is_quarantined() || client.is_suspect(self.publication());
         let window: Option<usize> = match self.attempts.history.phase {
@@ -99,7 +103,7 @@ impl Publish {
 
     /// Returns the pool for this route. Waits for a connection if the policy allows it.
     pub(super) async fn pool(&self, route: Route<'_>) -> Result<Arc<Pool>, NotSentReason> {
-        let Publisher { client, options } = &self.publisher;
+        let (client, options) = (&self.client, &self.options);
         let connections: &Connections = &client.connections;
         if !options.policy.waits_for_connection && !client.is_connected_for(self.publication()) {
             return Err(client.why_no_connection());
@@ -113,7 +117,7 @@ impl Publish {
         pool: &Arc<Pool>,
         placement: Placement,
     ) -> Result<AttemptChannel, NotSentReason> {
-        let Publisher { client, options } = &self.publisher;
+        let (client, options) = (&self.client, &self.options);
         let (publication, until) = (self.publication(), self.attempts.until);
         // The repair may need the channel that this attempt would hold.
         client.repaired(publication, until).await?;
@@ -149,7 +153,7 @@ impl Publish {
 
     /// Sends a copy of the message. If the channel has no room, waits until the deadline.
     pub(super) async fn send(&self, channel: &AttemptChannel) -> Result<Confirm, FailureReason> {
-        let Publisher { client, options } = &self.publisher;
+        let (client, options) = (&self.client, &self.options);
         let (lease, until) = (&channel.lease, self.attempts.until);
         let no_room = || FailureReason::NotSent(NotSentReason::no_room(lease.pool().as_deref()));
         // No confirm could come in time, so the outcome would be unknown.
@@ -197,7 +201,7 @@ impl Publish {
         self.id_origin = IdOrigin::Ignored;
         match &outcome {
             Ok(()) => lease.note_success(),
-            Err(FailureReason::Rejected) if self.publisher.options.new_channel_after_nack => {
+            Err(FailureReason::Rejected) if self.options.new_channel_after_nack => {
                 lease.discard();
             }
             // The channel has counted a message that its stream has not.
@@ -227,7 +231,7 @@ impl Publish {
     }
 
     fn note_timeout(&self, lease: &Lease) {
-        let Publisher { client, options } = &self.publisher;
+        let (client, options) = (&self.client, &self.options);
         client
             .warnings
             .timed_out(&client.connections.options, self.publication());
@@ -244,7 +248,7 @@ impl Publish {
     }
 
     fn settle(&mut self, outcome: Result<(), FailureReason>, neighbours: Neighbours) -> Next {
-        let Publisher { client, options } = &self.publisher;
+        let (client, options) = (&self.client, &self.options);
         let sent: &Publication = self.rerouted.as_deref().unwrap_or(&self.original);
         let destination = (&sent.exchange, &sent.routing_key);
         // A subscriber that leaves can cause one nack, so the first retry is always quick.
@@ -262,33 +266,43 @@ impl Publish {
         next
     }
 
-    /// Returns `None` if the message stays unroutable.
+    /// Asks the publisher's callback for another destination. Returns `None` if there is none.
     fn reroute(&mut self) -> Option<Next> {
         if self.rerouted.is_some() || self.is_stopped() {
             return None;
         }
-        Some(match reroute(&self.publisher, &self.original)? {
-            Ok(publication) => {
-                self.rerouted = Some(Box::new(publication));
-                self.publisher.client.recorder.retry();
-                Next::SendAgain
+        match self.options.on_unroutable.as_ref()?(&self.original) {
+            Unroutable::Fail => None,
+            Unroutable::Invalid(error) => Some(self.settle_unsent(FailureReason::Invalid(error))),
+            Unroutable::Reroute {
+                exchange,
+                routing_key,
+            } => {
+                let mut rerouted = Publication {
+                    exchange,
+                    routing_key,
+                    message: self.original.message.clone(),
+                };
+                avoid_false_return(&self.client, &mut rerouted);
+                self.rerouted = Some(Box::new(rerouted));
+                self.client.recorder.retry();
+                Some(Next::SendAgain)
             }
-            Err(error) => self.settle_unsent(FailureReason::Invalid(error)),
-        })
+        }
     }
 
     /// Whether the publish waits for its next attempt in its lane, so that it is not overtaken. One
     /// that the broker never got does, unless it lacks something that the others do not need.
     pub(super) fn keeps_its_place(&self) -> bool {
-        let Publisher { client, options } = &self.publisher;
+        let (client, options) = (&self.client, &self.options);
         let has_reply_queue = || client.topology.rename(self.publication().clone()).is_some();
         options.own_lane.is_some() || !self.attempts.was_sent() && has_reply_queue()
     }
 
     /// Whether an ordered publisher or a batch has stopped before this message.
     pub(super) fn is_stopped(&self) -> bool {
-        let own_lane = self.publisher.options.own_lane.as_ref();
-        own_lane.is_some_and(|lane| lane.is_stopped_for(self.number))
+        let own_lane: Option<&OwnLane> = self.options.own_lane.as_deref();
+        own_lane.is_some_and(|lane| lane.stopped_at.load(Ordering::Acquire) <= self.number)
     }
 }
 

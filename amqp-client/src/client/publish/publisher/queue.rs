@@ -5,7 +5,7 @@
 //! that the lowest number in a lane goes first. A publish keeps its number through all its
 //! attempts.
 //!
-//! A lane exists while its [task](super::sender) runs. If the callers took turns themselves, one
+//! A lane exists while its [task](super::task) runs. If the callers took turns themselves, one
 //! future that is not polled would hold up all the others.
 
 use std::collections::BTreeMap;
@@ -14,14 +14,15 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use amqp_codec::ShortStr;
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::Notify;
+use tracing::Span;
 
-use super::options::Options;
+use super::options::{Options, OwnLane};
 use super::publish::Publish;
-use super::sender::Sender;
-use super::ticket::Entry;
+use super::reply::{Reply, ReplyTo};
 use crate::client::publish::decision::{Phase, SEARCH_FACTOR};
-use crate::client::publish::failure::NotSentReason;
+use crate::client::publish::failure::{FailureReason, NotSentReason};
 use crate::client::publish::state::PublishState;
 use crate::message::Publication;
 
@@ -44,13 +45,6 @@ pub(super) enum LaneKey {
     Own(u64),
 }
 
-/// What an ordered publisher or a batch keeps of its lane, also while nothing waits.
-pub(super) struct OwnLane {
-    id: u64,
-    /// No message from this number on is sent any more. Changes only under the lock of the queue.
-    stopped_at: AtomicU64,
-}
-
 #[derive(Default)]
 pub(super) struct Queue {
     /// Entries are answered and dropped outside of the lock.
@@ -68,6 +62,20 @@ struct Lane {
     changed: Arc<Notify>,
 }
 
+pub(super) struct Entry {
+    pub(super) publish: Box<Publish>,
+    /// The caller's span, so that the message gets the context of that trace.
+    pub(super) span: Span,
+    pub(super) reply: ReplyTo,
+}
+
+impl Entry {
+    /// Whether the caller has given up, or its ordered publisher or batch has stopped.
+    pub(super) fn is_withdrawn(&self) -> bool {
+        self.reply.mailbox.is_abandoned() || self.publish.is_stopped()
+    }
+}
+
 impl LaneKey {
     /// Whether a publish on the fast path could overtake those of this lane.
     fn can_be_overtaken(&self) -> bool {
@@ -79,7 +87,7 @@ impl LaneKey {
 
     /// Returns the lane that a publish joins.
     pub(super) fn of(publish: &Publish) -> LaneKey {
-        let options: &Options = &publish.publisher.options;
+        let options: &Options = &publish.options;
         if let Some(own) = &options.own_lane {
             return LaneKey::Own(own.id);
         }
@@ -97,12 +105,6 @@ impl LaneKey {
             channel,
             routing_key,
         }
-    }
-}
-
-impl OwnLane {
-    pub(super) fn is_stopped_for(&self, number: u64) -> bool {
-        self.stopped_at.load(Ordering::Acquire) <= number
     }
 }
 
@@ -148,7 +150,7 @@ impl Queue {
             return None;
         };
         let publication: &Publication = publish.publication();
-        let client: &PublishState = &publish.publisher.client;
+        let client: &PublishState = &publish.client;
         let key: LaneKey = LaneKey::destination(channel, publication);
         if client.is_suspect(publication) || self.has_lane(&key) {
             return Some(key);
@@ -162,20 +164,22 @@ impl Queue {
         (is_held_up || self.has_lane(&key)).then_some(key)
     }
 
-    /// Puts a publish in its place, and starts the task of a new lane.
-    pub(super) fn add(self: &Arc<Self>, key: LaneKey, entry: Entry) {
+    /// Puts a publish in its place. If the lane is new, the caller must start its task, and gets
+    /// the runtime for that and the signal that wakes it.
+    #[must_use]
+    pub(super) fn add(&self, key: &LaneKey, entry: Entry) -> Option<(Handle, Arc<Notify>)> {
         let number: u64 = entry.publish.number;
         let mut lanes = self.lanes.lock();
         if entry.is_withdrawn() {
             drop(lanes);
-            return entry.give_up(NotSentReason::EarlierFailed);
+            self.give_up(entry, NotSentReason::EarlierFailed);
+            return None;
         }
         let mut new_task = None;
         let lane: &mut Lane = lanes.entry(key.clone()).or_insert_with(|| {
             let lane: Lane = Lane::default();
-            let runtime = entry.publish.publisher.client.connections.runtime.clone();
-            let sender: Sender = Sender::new(self.clone(), key.clone(), lane.changed.clone());
-            new_task = Some((runtime, sender));
+            let runtime = entry.publish.client.connections.runtime.clone();
+            new_task = Some((runtime, lane.changed.clone()));
             self.lanes_to_mind
                 .fetch_add(key.can_be_overtaken().into(), Ordering::Release);
             lane
@@ -184,11 +188,10 @@ impl Queue {
         let changed: Option<Arc<Notify>> =
             (lane.first() == Some(number)).then(|| lane.changed.clone());
         drop(lanes);
-        if let Some((runtime, sender)) = new_task {
-            runtime.spawn(sender.run());
-        } else if let Some(changed) = changed {
+        if let (None, Some(changed)) = (&new_task, changed) {
             changed.notify_one();
         }
+        new_task
     }
 
     /// Takes the first publish of a lane. If there is none, the lane ends, and so must its task.
@@ -223,6 +226,34 @@ impl Queue {
         found.or_else(|| lanes.values_mut().find_map(remove))
     }
 
+    /// Tells the caller the result. An ordered publisher stops before the caller hears of a
+    /// failure, so that it cannot send one more message.
+    pub(super) fn end(&self, entry: Entry, result: Result<(), FailureReason>) {
+        if result.is_err() {
+            self.stop_if_ordered(&entry.publish);
+        }
+        entry.reply.send(Reply::End(result));
+    }
+
+    /// Fails a publish that has waited in vain.
+    pub(super) fn give_up(&self, entry: Entry, obstacle: NotSentReason) {
+        let reason: FailureReason = entry.publish.attempts.give_up(obstacle);
+        self.end(entry, Err(reason));
+    }
+
+    pub(super) fn stop_if_ordered(&self, publish: &Publish) {
+        if publish.options.policy.keeps_order {
+            self.stop_at(publish);
+        }
+    }
+
+    /// Makes an ordered publisher or a batch send no message from this one on.
+    pub(super) fn stop_at(&self, publish: &Publish) {
+        if let Some(own) = &publish.options.own_lane {
+            self.stop(own, publish.number, NotSentReason::EarlierFailed);
+        }
+    }
+
     /// Fails the waiting publishes of a lane from `number` on, and all that are added later. The
     /// one with that very number fails with `obstacle`.
     pub(super) fn stop(&self, own: &OwnLane, number: u64, obstacle: NotSentReason) {
@@ -237,8 +268,8 @@ impl Queue {
         changed.notify_one();
         for entry in stopped.into_values() {
             match entry.publish.number == number {
-                true => entry.give_up(obstacle.clone()),
-                false => entry.give_up(NotSentReason::EarlierFailed),
+                true => self.give_up(entry, obstacle.clone()),
+                false => self.give_up(entry, NotSentReason::EarlierFailed),
             }
         }
     }

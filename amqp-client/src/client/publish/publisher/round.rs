@@ -15,9 +15,9 @@ use tokio::time::sleep_until;
 
 use super::options::Options;
 use super::publish::{AttemptChannel, Placement, Publish};
+use super::queue::Entry;
 use super::reply::{Progress, Reply};
 use super::sender::{Sender, Setback};
-use super::ticket::Entry;
 use crate::api::Confirm;
 use crate::client::publish::attempts::Next;
 use crate::client::publish::deadline::poll_once;
@@ -46,7 +46,7 @@ impl Round<'_> {
             sender,
             channel,
             placement,
-            options: first.publish.publisher.options.clone(),
+            options: first.publish.options.clone(),
             in_flight: VecDeque::new(),
             bytes: 0,
             takes_more: true,
@@ -76,8 +76,8 @@ impl Round<'_> {
         let entry: Entry = self.sender.queue.take(&self.sender.key)?;
         let publish: &Publish = &entry.publish;
         self.takes_more = publish.placement() == self.placement
-            && publish.publisher.options.confirm == self.options.confirm
-            && !publish.publisher.client.is_repairing(publish.publication())
+            && publish.options.confirm == self.options.confirm
+            && !publish.client.is_repairing(publish.publication())
             && self.admit_stream(publish);
         if self.takes_more {
             return Some(entry);
@@ -89,7 +89,7 @@ impl Round<'_> {
     /// Returns `false` if the message should begin a round on the channel of its stream, or leave
     /// that of another. Behind messages in flight it stays, because each change would cost a wait.
     fn admit_stream(&self, publish: &Publish) -> bool {
-        let (client, lease) = (&publish.publisher.client, &self.channel.lease);
+        let (client, lease) = (&publish.client, &self.channel.lease);
         if client.stream_of(publish.publication()) == lease.stream() {
             return true;
         }
@@ -185,17 +185,16 @@ impl Round<'_> {
                     .is_err_and(|reason| is_left_in_doubt(reason, neighbours))
                 {
                     // The program may publish it again, and the rest of a batch must not get ahead.
-                    entry.publish.publisher.stop(entry.publish.number);
+                    self.sender.queue.stop_at(&entry.publish);
                 }
-                entry.end(result);
+                self.sender.queue.end(entry, result);
             }
             Ok(Next::SendAgain) => {
                 self.takes_more = false;
                 self.sender.retry(entry);
             }
             Err(panic) => {
-                let publish: &Publish = &entry.publish;
-                publish.publisher.stop_if_ordered(publish.number);
+                self.sender.queue.stop_if_ordered(&entry.publish);
                 entry.reply.send(Reply::Panic(panic));
             }
         }

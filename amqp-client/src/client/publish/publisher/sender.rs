@@ -1,7 +1,4 @@
-//! The task that sends the publishes of one lane of the [queue](super::queue).
-//!
-//! On a shared channel, it sends a message and hands the confirm to the caller. On a channel of its
-//! own, it sends in [rounds](super::round).
+//! The steps with which the [task](super::task) of a lane sends one publish, or puts it back.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -12,10 +9,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::publish::{AttemptChannel, Placement, Publish};
-use super::queue::{LaneKey, Queue};
+use super::queue::{Entry, LaneKey, Queue};
 use super::reply::Reply;
-use super::round::Round;
-use super::ticket::Entry;
 use crate::api::Confirm;
 use crate::client::publish::attempts::Next;
 use crate::client::publish::failure::{FailureReason, NotSentReason};
@@ -26,7 +21,7 @@ pub(super) struct Sender {
     pub(super) queue: Arc<Queue>,
     pub(super) key: LaneKey,
     pub(super) changed: Arc<Notify>,
-    has_ended: bool,
+    pub(super) has_ended: bool,
 }
 
 /// Why a publish that the task has taken is not sent now.
@@ -40,38 +35,8 @@ pub(super) enum Setback {
 }
 
 impl Sender {
-    pub(super) fn new(queue: Arc<Queue>, key: LaneKey, changed: Arc<Notify>) -> Self {
-        Sender {
-            queue,
-            key,
-            changed,
-            has_ended: false,
-        }
-    }
-
-    pub(super) async fn run(mut self) {
-        while let Some(entry) = self.queue.take_or_end(&self.key) {
-            let placement: Placement = entry.publish.placement();
-            let opened: Result<AttemptChannel, Setback> = self
-                .in_turn(&entry, pin!(self.open(&entry.publish, placement)))
-                .await;
-            match opened {
-                Ok(channel) if placement.window.is_some() => {
-                    Round::run(&self, &channel, placement, entry).await;
-                }
-                Ok(channel) => match self.send(&channel, &entry).await {
-                    Ok(confirm) => entry.reply.hand_over(entry.publish, channel, confirm),
-                    Err(setback) => _ = self.set_back(entry, setback),
-                },
-                Err(setback) => _ = self.set_back(entry, setback),
-            }
-            tokio::task::consume_budget().await;
-        }
-        self.has_ended = true;
-    }
-
     /// Waits until a publish is due, and has a channel.
-    async fn open(
+    pub(super) async fn open(
         &self,
         publish: &Publish,
         placement: Placement,
@@ -81,11 +46,10 @@ impl Sender {
             None if publish.placement() == placement => Ok(()),
             Some(_) | None => Err(Setback::NotItsTurn),
         };
-        check_place()?;
         publish.attempts.wait().await.map_err(Setback::Expired)?;
         let pool: Arc<Pool> = publish.pool(placement.route).await?;
         check_place()?;
-        let topology: &Writer = &publish.publisher.client.topology;
+        let topology: &Writer = &publish.client.topology;
         let holds_up_others: bool = matches!(self.key, LaneKey::Shared { .. });
         let channel: AttemptChannel = tokio::select! {
             biased;
@@ -108,7 +72,7 @@ impl Sender {
     }
 
     /// Runs `step` for as long as the publish is the first of its lane, and its caller waits.
-    async fn in_turn<T>(
+    pub(super) async fn in_turn<T>(
         &self,
         entry: &Entry,
         mut step: Pin<&mut impl Future<Output = Result<T, Setback>>>,
@@ -141,7 +105,7 @@ impl Sender {
         };
         let waits_again: bool = matches!(next, Next::SendAgain);
         match next {
-            Next::End(result) => entry.end(result),
+            Next::End(result) => self.queue.end(entry, result),
             Next::SendAgain => self.retry(entry),
         }
         waits_again
@@ -155,14 +119,21 @@ impl Sender {
     }
 
     pub(super) fn put_back(&self, entry: Entry) {
-        // Its caller's timer has fired already, so nothing else would end the wait.
-        if Instant::now() >= entry.publish.attempts.until {
-            let obstacle: NotSentReason = entry.publish.publisher.client.why_waiting();
-            return entry.give_up(obstacle);
+        if let Some(entry) = self.unless_expired(entry) {
+            // The lane has its task already.
+            _ = self.queue.add(&self.key, entry);
         }
-        let other: Option<LaneKey> = self.queue.other_lane(&self.key, &entry.publish);
-        let key: LaneKey = other.unwrap_or_else(|| self.key.clone());
-        self.queue.add(key, entry);
+    }
+
+    /// Fails a publish that would wait again after its deadline. Its caller's timer has fired
+    /// already, so nothing else would end the wait.
+    pub(super) fn unless_expired(&self, entry: Entry) -> Option<Entry> {
+        if Instant::now() < entry.publish.attempts.until {
+            return Some(entry);
+        }
+        let obstacle: NotSentReason = entry.publish.client.why_waiting();
+        self.queue.give_up(entry, obstacle);
+        None
     }
 }
 
@@ -172,7 +143,7 @@ impl Drop for Sender {
         while !self.has_ended
             && let Some(entry) = self.queue.take_or_end(&self.key)
         {
-            entry.give_up(NotSentReason::ClientClosed);
+            self.queue.give_up(entry, NotSentReason::ClientClosed);
         }
     }
 }

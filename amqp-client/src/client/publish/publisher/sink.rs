@@ -90,10 +90,12 @@ fn store_waker(stored_waker: &Mutex<Option<Waker>>, waker: &Waker) {
     drop(old_waker);
 }
 
-impl PublishSink {
-    pub(super) fn new(publisher: Publisher, concurrency: usize) -> Self {
+impl Publisher {
+    /// Returns a sink that publishes messages, at most `concurrency` at the same time. The sink is
+    /// also a stream that yields the outcome of each message.
+    pub fn sink(&self, concurrency: usize) -> PublishSink {
         PublishSink {
-            publisher,
+            publisher: self.clone(),
             concurrency: concurrency.max(1),
             running: JoinSet::new(),
             copies: BTreeMap::new(),
@@ -103,7 +105,9 @@ impl PublishSink {
             is_closed: false,
         }
     }
+}
 
+impl PublishSink {
     fn start(&mut self, mut publication: Publication) {
         let (publisher, client) = (self.publisher.clone(), &self.publisher.client);
         let message = &mut publication.message;

@@ -1,5 +1,4 @@
-//! The two halves of a publish that has joined the [queue](super::queue): the [`Entry`] that waits
-//! there, and the [`Ticket`] with which its caller waits for the result.
+//! How a caller adds a publish to the [queue](super::queue), and waits for the result.
 
 use std::future::poll_fn;
 use std::panic::resume_unwind;
@@ -10,21 +9,14 @@ use tokio::time::Instant;
 use tracing::Span;
 
 use super::Publisher;
-use super::options::Options;
 use super::publish::Publish;
-use super::queue::LaneKey;
+use super::queue::{Entry, LaneKey};
 use super::reply::{Confirmation, Mailbox, Progress, Reply, ReplyTo};
+use super::task::enqueue;
 use crate::client::publish::attempts::Next;
 use crate::client::publish::deadline::before;
 use crate::client::publish::decision::Neighbours;
 use crate::client::publish::failure::{FailureReason, Invalid, NotSentReason, check_names};
-
-pub(super) struct Entry {
-    pub(super) publish: Box<Publish>,
-    /// The caller's span, so that the message gets the context of that trace.
-    pub(super) span: Span,
-    pub(super) reply: ReplyTo,
-}
 
 /// Dropping a ticket before its reply withdraws the publish, and stops an ordered publisher.
 pub(super) struct Ticket<'p> {
@@ -37,28 +29,6 @@ pub(super) struct Ticket<'p> {
     has_reply: bool,
 }
 
-impl Entry {
-    /// Whether the caller has given up, or its ordered publisher or batch has stopped.
-    pub(super) fn is_withdrawn(&self) -> bool {
-        self.reply.mailbox.is_abandoned() || self.publish.is_stopped()
-    }
-
-    /// Tells the caller the result. An ordered publisher stops before the caller hears of a
-    /// failure, so that it cannot send one more message.
-    pub(super) fn end(self, result: Result<(), FailureReason>) {
-        if result.is_err() {
-            self.publish.publisher.stop_if_ordered(self.publish.number);
-        }
-        self.reply.send(Reply::End(result));
-    }
-
-    /// Fails a publish that has waited in vain.
-    pub(super) fn give_up(self, obstacle: NotSentReason) {
-        let reason: FailureReason = self.publish.attempts.give_up(obstacle);
-        self.end(Err(reason));
-    }
-}
-
 impl<'p> Ticket<'p> {
     /// Adds a new publish of `publisher` to the queue at once.
     pub(super) fn if_valid(
@@ -66,7 +36,7 @@ impl<'p> Ticket<'p> {
         publish: Box<Publish>,
         invalid: Invalid,
     ) -> Result<Self, FailureReason> {
-        check_names(invalid).inspect_err(|_| publisher.stop_if_ordered(publish.number))?;
+        check_names(invalid).inspect_err(|_| publisher.queue.stop_if_ordered(&publish))?;
         Ok(Ticket::new(publisher, publish))
     }
 
@@ -92,7 +62,7 @@ impl<'p> Ticket<'p> {
             span: Span::current(),
             reply,
         };
-        publisher.options.queue.add(key, entry);
+        enqueue(&publisher.queue, key, entry);
         ticket
     }
 
@@ -149,20 +119,20 @@ impl<'p> Ticket<'p> {
     /// Ends the wait behind publishes that may have later deadlines. In any other lane, the task
     /// gets to each publish in time, and knows best what it has waited for.
     fn expire(&self) {
-        let Publisher { client, options } = self.publisher;
+        let Publisher { options, queue, .. } = self.publisher;
         let is_mixed: bool =
             options.policy.keeps_order || matches!(self.key, LaneKey::Isolated { .. });
-        if is_mixed && options.queue.contains(&self.key, self.number) {
-            self.withdraw(client.why_waiting());
+        if is_mixed && queue.contains(&self.key, self.number) {
+            self.withdraw(self.publisher.client.why_waiting());
         }
     }
 
     fn withdraw(&self, obstacle: NotSentReason) {
-        let options: &Options = &self.publisher.options;
+        let Publisher { options, queue, .. } = self.publisher;
         if let Some(own) = &options.own_lane {
-            options.queue.stop(own, self.number, obstacle);
-        } else if let Some(entry) = options.queue.remove(&self.key, self.number) {
-            entry.give_up(obstacle);
+            queue.stop(own, self.number, obstacle);
+        } else if let Some(entry) = queue.remove(&self.key, self.number) {
+            queue.give_up(entry, obstacle);
         }
     }
 }

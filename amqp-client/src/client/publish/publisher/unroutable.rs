@@ -2,9 +2,7 @@
 
 use amqp_codec::{ShortStr, TooLong};
 
-use super::Publisher;
 use crate::client::publish::failure::Invalid;
-use crate::client::publish::prepare::avoid_false_return;
 use crate::error::UsageError;
 use crate::message::Publication;
 use crate::names::owned;
@@ -67,29 +65,6 @@ impl Unroutable {
                 routing_key,
             },
             Some(error) => Unroutable::Invalid(*error),
-        }
-    }
-}
-
-/// Asks the publisher's callback for another destination. Returns `None` if there is none.
-pub(super) fn reroute(
-    publisher: &Publisher,
-    returned: &Publication,
-) -> Option<Result<Publication, UsageError>> {
-    match publisher.options.on_unroutable.as_ref()?(returned) {
-        Unroutable::Fail => None,
-        Unroutable::Invalid(error) => Some(Err(error)),
-        Unroutable::Reroute {
-            exchange,
-            routing_key,
-        } => {
-            let mut rerouted = Publication {
-                exchange,
-                routing_key,
-                message: returned.message.clone(),
-            };
-            avoid_false_return(&publisher.client, &mut rerouted);
-            Some(Ok(rerouted))
         }
     }
 }

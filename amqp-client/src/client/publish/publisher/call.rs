@@ -1,15 +1,4 @@
-//! Publishing with automatic retries.
-
-mod batch;
-mod options;
-mod publish;
-mod queue;
-mod reply;
-mod round;
-mod sender;
-mod sink;
-mod ticket;
-mod unroutable;
+//! One call of `publish`: the fast path, and the way into the queue if that is not enough.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,21 +6,17 @@ use std::sync::Arc;
 use amqp_codec::{ShortStr, TooLong};
 use tokio::time::Instant;
 
-pub use self::batch::Batch;
-use self::options::Options;
-pub use self::publish::POSSIBLE_DUPLICATE;
-use self::publish::{AttemptChannel, Publish, why_not_sent};
-pub use self::sink::PublishSink;
-use self::ticket::Ticket;
-pub use self::unroutable::Unroutable;
-use super::attempts::Next;
-use super::decision::Neighbours;
-use super::failure::{
-    FailureReason, Invalid, NotSentReason, PublishFailure, Published, publication,
+use super::Publisher;
+use super::options::Options;
+use super::publish::{AttemptChannel, Publish, why_not_sent};
+use super::ticket::Ticket;
+use crate::client::publish::attempts::Next;
+use crate::client::publish::decision::Neighbours;
+use crate::client::publish::failure::{
+    FailureReason, Invalid, PublishFailure, Published, publication,
 };
-use super::outcomes::PublishRecord;
-use super::prepare::id_origin;
-use super::state::PublishState;
+use crate::client::publish::outcomes::PublishRecord;
+use crate::client::publish::prepare::id_origin;
 use crate::client::session::lazy::Opened;
 use crate::client::session::pool::{Lease, Pool, StreamId};
 use crate::error::NotSent;
@@ -39,57 +24,10 @@ use crate::message::{IdOrigin, Message, Publication, Unsent};
 use crate::names::placeholder_error;
 use crate::outcome::Outcome;
 
-/// Publishes messages. Retries after temporary failures, until a queue has the message or the deadline passes.
-///
-/// Publishers of a client share their channels if they have the same deadline, limits and options for returned
-/// messages. Clones are cheap.
-///
-/// By default, messages are published as mandatory. They are persistent unless they are marked as
-/// [transient](Message::transient).
-///
-/// # Many messages
-/// To publish many messages, map a stream of messages to a stream of outcomes. With a limit on the messages in flight,
-/// a million messages take no more memory than a thousand:
-///
-/// ```no_run
-/// use amqp_client::{Client, Message};
-/// use futures_util::{StreamExt, stream};
-///
-/// # async fn example(client: Client) {
-/// let publisher = client.publisher();
-/// let numbers = stream::iter(0..1_000_000);
-/// let publishes = numbers.map(|number| publisher.publish("", "numbers", Message::new(number.to_string())));
-/// let mut outcomes = publishes.buffer_unordered(1000);
-/// while let Some(outcome) = outcomes.next().await {
-///     if let Err(failure) = outcome {
-///         println!("{failure}");
-///     }
-/// }
-/// # }
-/// ```
-///
-/// Alternatively, send the messages into the [`Sink`](futures_sink::Sink) that [`sink`](Self::sink) returns.
-///
-/// # Order
-/// While nothing fails, the publishes to one exchange go out in the order in which their futures are first polled. A
-/// message that is retried arrives after later ones, unless you await each publish before the next, or use an
-/// [`ordered`](Self::ordered) publisher. After an unknown outcome a message may arrive twice, and the duplicate may
-/// arrive at any later time.
-#[derive(Clone)]
-pub struct Publisher {
-    pub(in crate::client) client: Arc<PublishState>,
-    pub(in crate::client) options: Arc<Options>,
-}
-
 /// The channel and the result of an attempt that did not go through the queue.
 type DirectAttempt = (Opened<Lease>, Result<Outcome, NotSent>);
 
 impl Publisher {
-    pub(in crate::client) fn new(client: Arc<PublishState>) -> Self {
-        let options: Arc<Options> = Arc::new(Options::new());
-        Publisher { client, options }
-    }
-
     /// Publishes a message, and waits until a queue has it.
     ///
     /// If the message has no message id, the publisher generates an id. All attempts use the same id.
@@ -131,19 +69,8 @@ impl Publisher {
         self.run(publication, None, origin)
     }
 
-    /// Returns an empty batch. Its messages are published together, in order.
-    pub fn batch(&self) -> Batch {
-        Batch::new(self.clone())
-    }
-
-    /// Returns a sink that publishes messages, at most `concurrency` at the same time. The sink is also a stream that
-    /// yields the outcome of each message.
-    pub fn sink(&self, concurrency: usize) -> PublishSink {
-        PublishSink::new(self.clone(), concurrency)
-    }
-
     #[inline]
-    fn run(
+    pub(super) fn run(
         &self,
         mut publication: Publication,
         invalid: Invalid,
@@ -160,7 +87,7 @@ impl Publisher {
         // channel's list of publishes in flight.
         async move {
             let record = PublishRecord::new(&self.client.recorder, unsent.publication());
-            let number: u64 = self.options.queue.next_number();
+            let number: u64 = self.queue.next_number();
             // The block keeps its variables out of the future.
             let rest: Pin<Box<_>> = {
                 let first: Option<DirectAttempt> =
@@ -197,8 +124,14 @@ impl Publisher {
             Some((_, Err(_))) | None => None,
         };
         let publication: Publication = sent.unwrap_or_else(|| unsent.take());
-        let mut publish: Box<Publish> =
-            Publish::new(self, number, publication, unsent.id_origin, began);
+        let mut publish: Box<Publish> = Publish::new(
+            &self.client,
+            &self.options,
+            number,
+            publication,
+            unsent.id_origin,
+            began,
+        );
         let original: Arc<Publication> = publish.original.clone();
         let next: Option<Next> = first.and_then(|(lease, result)| match result {
             Ok(outcome) => {
@@ -242,8 +175,7 @@ impl Publisher {
         if !sendable || self.client.is_suspect(publication) || confirm.return_wait.is_some() {
             return None;
         }
-        let options: &Options = &self.options;
-        if options.own_lane.is_some() || options.queue.holds_back(options, publication) {
+        if self.options.own_lane.is_some() || self.queue.holds_back(&self.options, publication) {
             return None;
         }
         let stream: Option<StreamId> = self.client.stream_of(publication);
@@ -252,31 +184,5 @@ impl Publisher {
             .connections
             .with_publishing_pool(*route, cached)
             .filter(|channel| channel.takes(&publication.routing_key))
-    }
-
-    /// Makes an ordered publisher send no message from `number` on.
-    fn stop_if_ordered(&self, number: u64) {
-        if self.options.policy.keeps_order {
-            self.stop(number);
-        }
-    }
-
-    /// Makes an ordered publisher or a batch send no message from `number` on.
-    fn stop(&self, number: u64) {
-        let options: &Options = &self.options;
-        if let Some(own) = &options.own_lane {
-            options
-                .queue
-                .stop(own, number, NotSentReason::EarlierFailed);
-        }
-    }
-}
-
-/// Leaves out the default headers, whose values can be secrets.
-impl std::fmt::Debug for Publisher {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Publisher")
-            .field("deadline", &self.options.deadline)
-            .finish_non_exhaustive()
     }
 }

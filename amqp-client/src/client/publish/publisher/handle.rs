@@ -1,0 +1,298 @@
+//! The publisher, and the setters of its options.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use amqp_codec::Value;
+
+use super::options::{Options, OwnLane};
+use super::queue::Queue;
+use super::unroutable::Unroutable;
+use crate::client::publish::state::PublishState;
+use crate::client::session::connections::Route;
+use crate::config::NEVER;
+use crate::message::Publication;
+use crate::when::when;
+
+/// Publishes messages. Retries after temporary failures, until a queue has the message or the deadline passes.
+///
+/// Publishers of a client share their channels if they have the same deadline, limits and options for returned
+/// messages. Clones are cheap.
+///
+/// By default, messages are published as mandatory. They are persistent unless they are marked as
+/// [transient](crate::Message::transient).
+///
+/// # Many messages
+/// To publish many messages, map a stream of messages to a stream of outcomes. With a limit on the messages in flight,
+/// a million messages take no more memory than a thousand:
+///
+/// ```no_run
+/// use amqp_client::{Client, Message};
+/// use futures_util::{StreamExt, stream};
+///
+/// # async fn example(client: Client) {
+/// let publisher = client.publisher();
+/// let numbers = stream::iter(0..1_000_000);
+/// let publishes = numbers.map(|number| publisher.publish("", "numbers", Message::new(number.to_string())));
+/// let mut outcomes = publishes.buffer_unordered(1000);
+/// while let Some(outcome) = outcomes.next().await {
+///     if let Err(failure) = outcome {
+///         println!("{failure}");
+///     }
+/// }
+/// # }
+/// ```
+///
+/// Alternatively, send the messages into the [`Sink`](futures_sink::Sink) that [`sink`](Self::sink) returns.
+///
+/// # Order
+/// While nothing fails, the publishes to one exchange go out in the order in which their futures are first polled. A
+/// message that is retried arrives after later ones, unless you await each publish before the next, or use an
+/// [`ordered`](Self::ordered) publisher. After an unknown outcome a message may arrive twice, and the duplicate may
+/// arrive at any later time.
+#[derive(Clone)]
+pub struct Publisher {
+    pub(in crate::client) client: Arc<PublishState>,
+    pub(in crate::client) options: Arc<Options>,
+    /// All publishers of a client are clones of the first one, so they share this.
+    pub(super) queue: Arc<Queue>,
+}
+
+impl Publisher {
+    pub(in crate::client) fn new(client: Arc<PublishState>) -> Self {
+        Publisher {
+            client,
+            options: Arc::new(Options::new()),
+            queue: Arc::default(),
+        }
+    }
+
+    fn with(mut self, change: impl FnOnce(&mut Options)) -> Self {
+        change(Arc::make_mut(&mut self.options));
+        self
+    }
+
+    /// Publishes on the second connection, so that an alarm does not block the consumers.
+    pub(in crate::client) fn on_second_connection(self) -> Self {
+        self.with(|options| options.route = Route::SecondConnection)
+    }
+
+    /// Returns the publisher that sends one batch of this one.
+    pub(super) fn for_batch(self) -> Self {
+        if self.options.policy.keeps_order {
+            return self;
+        }
+        let lane: Arc<OwnLane> = self.queue.new_lane();
+        self.attempts(1).with(|options| {
+            options.on_unroutable = None;
+            options.own_lane = Some(lane);
+        })
+    }
+
+    /// Keeps the order of the messages, also through retries and across exchanges, while many are
+    /// in flight. The order is that in which the futures of [`publish`](Self::publish) are first
+    /// polled, or in which the messages enter a [sink](Self::sink) or a [batch](Self::batch).
+    /// Clones share it.
+    ///
+    /// After a lost connection or channel, the unconfirmed messages are sent again in their order,
+    /// before any new one. Some may then arrive twice. Ignoring duplicates, each queue gets the
+    /// messages in order, unless one is rejected or unroutable, or the node of a classic queue
+    /// crashes.
+    ///
+    /// **The first call that returns an error stops the publisher for good**, and so does a call
+    /// that is dropped after its first poll. The messages that were already sent get their own
+    /// outcomes, and the others fail with
+    /// [`EarlierFailed`](crate::client::NotSentReason::EarlierFailed). To continue, call `ordered`
+    /// again, which returns a new publisher, and publish from the first failure on. [The
+    /// guide](crate::guide::publishing#order) has an example, and the [limits for queues that
+    /// reject messages](crate::guide::symptoms#an-ordered-publisher-stops).
+    #[must_use]
+    pub fn ordered(self) -> Self {
+        let lane: Arc<OwnLane> = self.queue.new_lane();
+        self.with(|options| {
+            options.policy.keeps_order = true;
+            options.own_lane = Some(lane);
+        })
+    }
+
+    /// Sets how long [`publish`](Self::publish) may take, including all attempts and the wait for a
+    /// connection. Default: 30 seconds.
+    ///
+    /// Publishers with different deadlines use separate channels, so use a few fixed deadlines
+    /// instead of computing a deadline for each message.
+    #[must_use]
+    pub fn deadline(self, deadline: Duration) -> Self {
+        let deadline = deadline.min(NEVER);
+        self.with(|options| {
+            options.deadline = deadline;
+            options.confirm = options.confirm.clone().timeout(deadline).wait(deadline);
+        })
+    }
+
+    /// Limits how often a message is sent to the broker. The lowest limit is 1.
+    ///
+    /// Each attempt can leave a copy. If one queue of an exchange is full or down, the broker nacks
+    /// the message although the other queues have it. With one attempt, no queue gets the message
+    /// twice.
+    ///
+    /// By default, a nacked message that may have several queues gets 8 attempts, spread over the
+    /// deadline. They are at most five minutes apart, so a longer deadline can bring more. Only the
+    /// deadline limits any other retries. A message counts as having one queue if it goes to the
+    /// default exchange with one key, or to a direct exchange where only one binding that
+    /// this client has made matches, and that queue is neither exclusive nor auto-delete.
+    ///
+    /// Your own limit replaces that rule, and the delays then grow to at most 5 seconds. With
+    /// `u32::MAX`, every message is retried in this way until its deadline.
+    ///
+    /// An attempt does not count if the message was not sent, or if it was
+    /// [rerouted](Self::on_unroutable).
+    #[must_use]
+    pub fn attempts(self, attempts: u32) -> Self {
+        self.with(|options| {
+            options.policy.attempts = attempts.max(1);
+            options.limits_copies = false;
+        })
+    }
+
+    /// Limits the number and the total body size of the messages in flight to each exchange. When a
+    /// limit is reached, further publishes wait. Default: 1,024 messages and 64 MiB.
+    ///
+    /// Each exchange has its own channel and its own limits, so that reaching a limit for one
+    /// exchange does not delay messages to other exchanges. A publisher that uses three exchanges
+    /// may have three times as much in flight. Publishers that share their channels also share the
+    /// limits. An [`ordered`](Self::ordered) publisher has one channel of its own, so its limits
+    /// are for all exchanges together.
+    #[must_use]
+    pub fn in_flight(self, messages: usize, bytes: usize) -> Self {
+        self.with(|options| {
+            let confirm = options.confirm.clone();
+            options.confirm = confirm.max_in_flight(messages).max_bytes(bytes);
+        })
+    }
+
+    /// Sets how long to wait for a basic.return after the ack has arrived. Default: no wait. Only a
+    /// broker that returns a message even after its reply to a later method needs one; no [known
+    /// broker](crate::guide::brokers) does. See
+    /// [`ConfirmOptions::wait_for_returns`](crate::ConfirmOptions::wait_for_returns).
+    #[must_use]
+    pub fn wait_for_returns(self, wait: Duration) -> Self {
+        self.with(|options| options.confirm = options.confirm.clone().wait_for_returns(wait))
+    }
+
+    /// Omits the [`RETURN_NUMBER`](crate::RETURN_NUMBER) header, which the client uses to match a
+    /// returned message to its publish. Without the header, only one mandatory message can be in
+    /// flight to each exchange at a time. See
+    /// [`ConfirmOptions::without_return_numbers`](crate::ConfirmOptions::without_return_numbers).
+    #[must_use]
+    pub fn without_return_numbers(self) -> Self {
+        self.with(|options| options.confirm = options.confirm.clone().without_return_numbers())
+    }
+
+    when!();
+
+    /// Publishes without the mandatory flag, so the broker drops unroutable messages. You can still
+    /// set the flag on individual messages with [`Message::mandatory`](crate::Message::mandatory).
+    #[must_use]
+    pub fn not_mandatory(self) -> Self {
+        self.with(|options| options.defaults.mandatory = false)
+    }
+
+    /// Makes publishes fail immediately with
+    /// [`NotSentReason::Disconnected`](crate::client::NotSentReason::Disconnected) while the client
+    /// is not connected, or with [`CannotConnect`](crate::client::NotSentReason::CannotConnect) if
+    /// the broker refuses it. By default a publish waits for a connection until the deadline
+    /// passes.
+    #[must_use]
+    pub fn fail_while_disconnected(self) -> Self {
+        self.with(|options| options.policy.waits_for_connection = false)
+    }
+
+    /// Makes a publish fail immediately if its outcome is unknown. By default the message is
+    /// published again with the same id, and may arrive twice. A nacked message is still repeated,
+    /// unless you limit the [`attempts`](Self::attempts).
+    ///
+    /// One invalid message can cause unknown outcomes for other messages. If a message has an
+    /// invalid property, such as the `user_id` of another user, the broker closes the channel
+    /// (reply code 406). All other messages in flight to the same exchange use that channel, so
+    /// their confirms never arrive.
+    #[must_use]
+    pub fn report_unknown(self) -> Self {
+        self.with(|options| options.policy.repeats_unknown = false)
+    }
+
+    /// Sets the header [`POSSIBLE_DUPLICATE`](crate::client::POSSIBLE_DUPLICATE) to true when the
+    /// publisher retries a message after an unknown outcome or a
+    /// [nack](crate::client::FailureReason::Rejected). [`publish_again`](Self::publish_again) does
+    /// not know the earlier outcome, so set the header yourself before you call that method.
+    #[must_use]
+    pub fn mark_duplicates(self) -> Self {
+        self.with(|options| options.mark_duplicates = true)
+    }
+
+    /// Opens a new channel after each nack. Some brokers nack everything on a channel after an
+    /// internal error.
+    #[must_use]
+    pub fn new_channel_after_nack(self) -> Self {
+        self.with(|options| options.new_channel_after_nack = true)
+    }
+
+    /// Sets a callback that decides what to do with an unroutable message. By default the publish
+    /// fails.
+    ///
+    /// ```no_run
+    /// use amqp_client::client::{Client, Unroutable};
+    ///
+    /// # fn example(client: &Client) {
+    /// let publisher = client.publisher().on_unroutable(|_| Unroutable::park("unroutable"));
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn on_unroutable(
+        self,
+        decide: impl Fn(&Publication) -> Unroutable + Send + Sync + 'static,
+    ) -> Self {
+        self.with(|options| options.on_unroutable = Some(Arc::new(decide)))
+    }
+
+    /// Sets the default [`app_id`](crate::Message::app_id) of messages.
+    #[must_use]
+    pub fn app_id(self, app_id: impl Into<String>) -> Self {
+        self.with(|options| options.defaults.app_id = Some(app_id.into()))
+    }
+
+    /// Sets the default [type](crate::Message::kind) of messages.
+    #[must_use]
+    pub fn kind(self, kind: impl Into<String>) -> Self {
+        self.with(|options| options.defaults.kind = Some(kind.into()))
+    }
+
+    /// Sets the default [`content_type`](crate::Message::content_type) of messages.
+    #[must_use]
+    pub fn content_type(self, content_type: impl Into<String>) -> Self {
+        self.with(|options| options.defaults.content_type = Some(content_type.into()))
+    }
+
+    /// Adds this header to each message that has no header with this name. If the header is
+    /// invalid, publishing those messages fails.
+    #[must_use]
+    pub fn header<'v>(self, name: impl Into<String>, value: impl Into<Value<'v>>) -> Self {
+        let header = (name.into(), value.into().into_owned());
+        self.with(|options| options.defaults.headers.push(header))
+    }
+
+    /// Uses the time of the publish call as the default [timestamp](crate::Message::timestamp) of
+    /// messages.
+    #[must_use]
+    pub fn timestamp(self) -> Self {
+        self.with(|options| options.defaults.timestamp = true)
+    }
+}
+
+/// Leaves out the default headers, whose values can be secrets.
+impl std::fmt::Debug for Publisher {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Publisher")
+            .field("deadline", &self.options.deadline)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,33 @@
+//! Publishing with automatic retries. Each row calls only the rows below it:
+//!
+//! | file | job |
+//! |---|---|
+//! | `batch`, `sink` | publish many messages |
+//! | `call` | publishes one message, on the fast path if it can |
+//! | `ticket` | lets a caller join the queue, and wait for its result |
+//! | `handle` | `Publisher` and its setters |
+//! | `task`, then `round`, then `sender` | send the publishes of one lane of the queue |
+//! | `queue` | keeps the waiting publishes in order |
+//! | `reply` | carries the task's reply to the caller |
+//! | `publish` | makes the attempts of one message |
+//! | `options`, then `unroutable` | what the setters have chosen |
+
+mod batch;
+mod call;
+mod handle;
+mod options;
+mod publish;
+mod queue;
+mod reply;
+mod round;
+mod sender;
+mod sink;
+mod task;
+mod ticket;
+mod unroutable;
+
+pub use self::batch::Batch;
+pub use self::handle::Publisher;
+pub use self::publish::POSSIBLE_DUPLICATE;
+pub use self::sink::PublishSink;
+pub use self::unroutable::Unroutable;
