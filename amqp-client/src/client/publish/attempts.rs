@@ -6,7 +6,7 @@ use std::time::Duration;
 use amqp_codec::ShortStr;
 use tokio::time::Instant;
 
-use super::decision::{Decision, History, Missing, Neighbours, Phase, Policy, Scope, Then};
+use super::decision::{Decision, History, Missing, Neighbours, Policy, RetryPhase, Scope, Then};
 use super::failure::{FailureReason, NotSentReason};
 use super::state::PublishState;
 use crate::client::backoff::{Backoff, pause, spread};
@@ -16,14 +16,16 @@ use crate::client::topology::key::Key;
 use crate::error::Error;
 use crate::message::Publication;
 
-/// The most time that is kept free before the deadline for the answer to the last retry.
-const ANSWER_TIME: Duration = Duration::from_secs(1);
+/// The most time that is kept free before the deadline, for the broker to confirm the last retry.
+/// It acks a persistent message only after its queues have stored it.
+const TIME_FOR_LAST_CONFIRM: Duration = Duration::from_secs(1);
 
 /// How often a nacked message is sent by default, if each attempt may leave a copy in other queues.
 const COPIES: u32 = 8;
 
-/// The longest delay between those attempts. A distant deadline therefore gets more of them.
-const LONGEST_DELAY: Duration = Duration::from_secs(300);
+/// The longest delay between those attempts, which wait for a full queue to drain or for its node
+/// to return. A distant deadline therefore gets more of them. This is a documented default.
+const MAX_DELAY_AFTER_NACK: Duration = Duration::from_secs(300);
 
 /// An exchange and a routing key.
 pub(super) type Destination<'d> = (&'d ShortStr<'static>, &'d ShortStr<'static>);
@@ -152,17 +154,16 @@ impl Attempts {
         let now: Instant = Instant::now();
         let time: Duration = self.last_chance().saturating_duration_since(now);
         let left: u32 = COPIES.saturating_sub(self.history.attempts);
-        self.due = Some(
-            match time.is_zero() || left == 0 && self.limit <= LONGEST_DELAY {
-                true => self.until,
-                false => now + spread(left, time.min(LONGEST_DELAY)),
-            },
-        );
+        let is_used_up: bool = left == 0 && self.limit <= MAX_DELAY_AFTER_NACK;
+        self.due = Some(match time.is_zero() || is_used_up {
+            true => self.until,
+            false => now + spread(left, time.min(MAX_DELAY_AFTER_NACK)),
+        });
     }
 
     /// A later retry could get its answer too late, and turn a known nack into an unknown outcome.
     fn last_chance(&self) -> Instant {
-        self.until - ANSWER_TIME.min(self.limit / 10)
+        self.until - TIME_FOR_LAST_CONFIRM.min(self.limit / 10)
     }
 
     /// Waits until the next attempt is due. Fails if the deadline comes first.
@@ -195,7 +196,7 @@ impl Attempts {
 
     /// Whether this message may have cost a connection.
     pub(super) fn is_quarantined(&self) -> bool {
-        matches!(self.history.phase, Phase::Isolated { scope, .. } if scope == Scope::Connection)
+        matches!(self.history.phase, RetryPhase::Isolated { scope, .. } if scope == Scope::Connection)
     }
 
     #[expect(clippy::expect_used, reason = "no input decides this")]

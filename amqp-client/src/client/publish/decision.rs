@@ -123,7 +123,7 @@ pub(super) enum Scope {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) enum Phase {
+pub(super) enum RetryPhase {
     #[default]
     Normal,
     /// The message has had its exchange declared again.
@@ -136,11 +136,11 @@ pub(super) enum Phase {
 /// What has become of the attempts to publish one message.
 #[derive(Debug, Default)]
 pub(super) struct History {
-    pub(super) phase: Phase,
+    pub(super) phase: RetryPhase,
     /// The number of attempts that may have left a copy in a queue.
     pub(super) attempts: u32,
-    /// How many of them were nacked. If the message has several queues, some may still have it.
-    nacks: u32,
+    /// Whether one of them was nacked. If the message has several queues, some may still have it.
+    pub(super) was_nacked: bool,
     /// The most recent unknown outcome. A later nack does not prove that this attempt has failed:
     /// the deduplication plugin nacks a message that the broker already has.
     unknown: Option<UnknownReason>,
@@ -177,12 +177,12 @@ impl History {
             _ => Decision::Fail,
         };
         self.phase = match (decision, &reason) {
-            (Decision::Isolate(scope, _), _) => Phase::Isolated {
+            (Decision::Isolate(scope, _), _) => RetryPhase::Isolated {
                 scope,
                 window: self.next_window(policy, neighbours),
             },
-            (Decision::Repair(Missing::Exchange, _), _) => Phase::Repaired,
-            (_, FailureReason::Rejected | FailureReason::Unroutable { .. }) => Phase::Normal,
+            (Decision::Repair(Missing::Exchange, _), _) => RetryPhase::Repaired,
+            (_, FailureReason::Rejected | FailureReason::Unroutable { .. }) => RetryPhase::Normal,
             _ => self.phase,
         };
         self.last = Some(reason);
@@ -194,17 +194,13 @@ impl History {
     pub(super) fn overall(&self, last: FailureReason) -> FailureReason {
         match &self.unknown {
             Some(reason) => FailureReason::Unknown(reason.clone()),
-            None if self.was_nacked() => FailureReason::Rejected,
+            None if self.was_nacked => FailureReason::Rejected,
             None => last,
         }
     }
 
-    pub(super) fn was_nacked(&self) -> bool {
-        self.nacks > 0
-    }
-
     pub(super) fn may_have_left_a_copy(&self) -> bool {
-        self.was_nacked() || self.unknown.is_some()
+        self.was_nacked || self.unknown.is_some()
     }
 
     /// Counts a failed attempt. Returns its reason, with the meaning of a refusal worked out.
@@ -235,7 +231,7 @@ impl History {
             }
             FailureReason::Unknown(reason) => self.record_unknown(reason),
             FailureReason::Rejected => {
-                self.nacks += 1;
+                self.was_nacked = true;
                 failure
             }
             FailureReason::Invalid(_) => failure,
@@ -267,7 +263,9 @@ impl History {
             FailureReason::Rejected => true,
             FailureReason::Unknown(_) => policy.repeats_unknown,
             // The broker may have routed the message before it lost the exchange.
-            _ if lacks_exchange(reason) => policy.repeats_unknown && self.phase != Phase::Repaired,
+            _ if lacks_exchange(reason) => {
+                policy.repeats_unknown && self.phase != RetryPhase::Repaired
+            }
             FailureReason::Invalid(_) | FailureReason::Unroutable { .. } => false,
             FailureReason::NotSent(reason) => match reason {
                 NotSentReason::ClientClosed | NotSentReason::EarlierFailed => false,

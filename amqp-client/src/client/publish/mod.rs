@@ -1,8 +1,13 @@
-//! The ways to publish. Each of them takes a message through the same steps:
+//! The ways to publish. All of them [`prepare`] a message in the same way, and ask for the same
+//! [`decision`] after an outcome. They differ in between:
 //!
-//! ```text
-//! prepare -> wait in turn -> send -> outcome -> decide: done, fail, send again, repair or isolate
-//! ```
+//! | way | a message waits | its outcome comes from |
+//! |---|---|---|
+//! | [`publisher`], with its batches and sinks | in the client's queue | the confirm |
+//! | a request | in the caller's future | the confirm |
+//! | [`transaction`] | in the caller's future | the [`commit`] |
+//! | a transaction with acks | with its delivery | the commit |
+//! | [`fire_and_forget`] | in the caller's future | nowhere, once it is sent |
 
 pub(super) mod attempts;
 pub(super) mod commit;

@@ -11,11 +11,11 @@ use crate::client::options::ClientOptions;
 use crate::error::OneLine;
 use crate::message::Publication;
 
-/// The least time between two reports of one trouble.
-const INTERVAL: Duration = Duration::from_secs(60);
+/// The rate of logging: the least time between two reports of one trouble.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Two cases that are further apart than this do not count as a repeat.
-const UNRELATED: Duration = Duration::from_secs(600);
+/// A timeout is reported only if it follows another within this time. Nothing waits for it.
+const REPEATED_TIMEOUT_WINDOW: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 pub(in crate::client) struct Warnings {
@@ -57,7 +57,9 @@ impl Warnings {
 
     pub(super) fn timed_out(&self, options: &ClientOptions, publication: &Publication) {
         let previous: Option<Instant> = self.last_timeout.lock().replace(Instant::now());
-        if previous.is_some_and(|at| at.elapsed() < UNRELATED) && self.timeouts.allows() {
+        if previous.is_some_and(|at| at.elapsed() < REPEATED_TIMEOUT_WINDOW)
+            && self.timeouts.allows()
+        {
             options.report(ClientEvent::ConfirmsTimedOut {
                 exchange: publication.exchange.clone(),
                 routing_key: publication.routing_key.clone(),
@@ -69,7 +71,7 @@ impl Warnings {
 impl Throttle {
     fn allows(&self) -> bool {
         let mut last = self.0.lock();
-        let is_due: bool = last.is_none_or(|at| at.elapsed() >= INTERVAL);
+        let is_due: bool = last.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL);
         if is_due {
             *last = Some(Instant::now());
         }

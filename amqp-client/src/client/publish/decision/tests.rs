@@ -112,7 +112,7 @@ fn the_window_shrinks_until_the_bad_message_is_alone() {
             assert_eq!(decision, Isolate(scope, Then::SendAgain));
             assert_eq!(
                 history.phase,
-                Phase::Isolated {
+                RetryPhase::Isolated {
                     scope,
                     window: pair[1]
                 }

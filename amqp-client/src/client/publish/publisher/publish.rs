@@ -12,7 +12,7 @@ use super::unroutable::Unroutable;
 use crate::api::Confirm;
 use crate::client::publish::attempts::{Attempts, Next};
 use crate::client::publish::deadline::before;
-use crate::client::publish::decision::{Neighbours, Phase};
+use crate::client::publish::decision::{Neighbours, RetryPhase};
 use crate::client::publish::failure::{FailureReason, NotSentReason, needs_new_channel};
 use crate::client::publish::prepare::avoid_false_return;
 use crate::client::publish::state::PublishState;
@@ -88,9 +88,9 @@ impl Publish {
             self.attempts.is_quarantined() || client.is_suspect(self.publication());
         let window: Option<usize> = match self.attempts.history.phase {
             // No later message may get ahead if the broker nacks this one again.
-            _ if options.policy.keeps_order && self.attempts.history.was_nacked() => Some(1),
-            Phase::Isolated { window, .. } => Some(window),
-            Phase::Normal | Phase::Repaired => {
+            _ if options.policy.keeps_order && self.attempts.history.was_nacked => Some(1),
+            RetryPhase::Isolated { window, .. } => Some(window),
+            RetryPhase::Normal | RetryPhase::Repaired => {
                 (is_suspect || options.own_lane.is_some()).then_some(usize::MAX)
             }
         };
@@ -253,7 +253,7 @@ impl Publish {
         let destination = (&sent.exchange, &sent.routing_key);
         // A subscriber that leaves can cause one nack, so the first retry is always quick.
         let is_nacked_again: bool =
-            matches!(outcome, Err(FailureReason::Rejected)) && self.attempts.history.was_nacked();
+            matches!(outcome, Err(FailureReason::Rejected)) && self.attempts.history.was_nacked;
         let next: Next = self
             .attempts
             .settle_among(client, destination, outcome, neighbours);

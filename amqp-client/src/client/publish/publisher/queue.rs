@@ -21,7 +21,7 @@ use tracing::Span;
 use super::options::{Options, OwnLane};
 use super::publish::Publish;
 use super::reply::{Reply, ReplyTo};
-use crate::client::publish::decision::{Phase, SEARCH_FACTOR};
+use crate::client::publish::decision::{RetryPhase, SEARCH_FACTOR};
 use crate::client::publish::failure::{FailureReason, NotSentReason};
 use crate::client::publish::state::PublishState;
 use crate::message::Publication;
@@ -94,8 +94,8 @@ impl LaneKey {
         let channel: u64 = options.channel_key(&publish.publication().exchange);
         let part: u64 = publish.number % SEARCH_FACTOR as u64;
         match publish.attempts.history.phase {
-            Phase::Isolated { .. } => LaneKey::Isolated { channel, part },
-            Phase::Normal | Phase::Repaired => LaneKey::Shared { channel },
+            RetryPhase::Isolated { .. } => LaneKey::Isolated { channel, part },
+            RetryPhase::Normal | RetryPhase::Repaired => LaneKey::Shared { channel },
         }
     }
 
