@@ -45,7 +45,8 @@ impl Acks {
     }
 }
 
-fn ack(delivery_tag: u64, multiple: bool) -> basic::Ack {
+#[inline]
+pub(super) fn ack(delivery_tag: u64, multiple: bool) -> basic::Ack {
     basic::Ack {
         delivery_tag,
         multiple,

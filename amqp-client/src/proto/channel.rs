@@ -280,7 +280,7 @@ impl<P: PublishData> Channel<P> {
         method: &impl MethodFields,
         shared: &mut Shared<P>,
     ) {
-        self.queue(self.rpc(Some(request), method, false), shared);
+        self.queue(self.rpc(Some(request), method), shared);
     }
 
     pub(super) fn declare_queue(
@@ -290,7 +290,7 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) {
         let is_quorum: IsQuorum = IsQuorum::after(declare);
-        let mut rpc: Rpc = self.rpc(Some(request), declare, false);
+        let mut rpc: Rpc = self.rpc(Some(request), declare);
         rpc.declares = (is_quorum == IsQuorum::Yes || !declare.passive).then_some(is_quorum);
         self.queue(rpc, shared);
     }
@@ -307,7 +307,7 @@ impl<P: PublishData> Channel<P> {
 
     /// Requeues all unsettled deliveries, and reports no reply.
     pub(super) fn recover(&mut self, recover: &basic::Recover, shared: &mut Shared<P>) {
-        self.queue(self.rpc(None, recover, false), shared);
+        self.queue(self.rpc(None, recover), shared);
     }
 
     pub(super) fn select(&mut self, request: RequestId, select: Select, shared: &mut Shared<P>) {
@@ -337,13 +337,10 @@ impl<P: PublishData> Channel<P> {
         matches!(self.mode, Mode::Tx(_)) && self.rpcs.commits_and_rollbacks() > 1
     }
 
-    fn rpc<M: MethodFields>(&self, request: Option<RequestId>, method: &M, no_ack: bool) -> Rpc {
+    fn rpc<M: MethodFields>(&self, request: Option<RequestId>, method: &M) -> Rpc {
         let mut frame = Vec::new();
         encode(self.id.number, method, &mut frame);
-        Rpc {
-            no_ack,
-            ..Rpc::new(request, M::ID, frame)
-        }
+        Rpc::new(request, M::ID, frame)
     }
 
     /// Abandons a request whose caller no longer waits for the reply.

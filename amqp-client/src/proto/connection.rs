@@ -15,7 +15,7 @@ use std::time::Instant;
 use amqp_codec::connection::TuneOk;
 use amqp_codec::link::handshake::ClientHandshake;
 use amqp_codec::link::{Heartbeat, Outgoing};
-use amqp_codec::{EncodeError, LongStr, MethodFields, ProtocolHeader, ShortStr, connection, frame};
+use amqp_codec::{LongStr, MethodFields, ProtocolHeader, ShortStr, connection, frame};
 
 use super::after;
 use super::brokers::Behaviour;
@@ -28,7 +28,7 @@ use super::ids::{ChannelId, RequestId};
 use super::publishes::{ConfirmStatus, PublishData, Publishes};
 use super::queue_types::QueueTypes;
 use super::rpc::{Rpc, RpcQueue};
-use super::view::{ChannelView, Refusal, frame_max};
+use super::view::{ChannelView, Refusal, check_fits};
 use crate::config::{BrokerKind, ConnectOptions, Limits};
 use crate::error::{Closed, HandshakeError, UsageError};
 
@@ -361,14 +361,7 @@ impl<P: PublishData> Connection<P> {
             new_secret: LongStr::from(secret),
             reason,
         };
-        let (size, frame_max) = (
-            frame::method_frame_len(&update),
-            frame_max(&self.negotiated),
-        );
-        if size > frame_max as usize {
-            let size = size as u64;
-            return Err(EncodeError::FrameTooLarge { size, frame_max }.into());
-        }
+        check_fits(frame::method_frame_len(&update), &self.negotiated)?;
         let mut bytes = Vec::new();
         frame::encode_method(0, &update, &mut bytes)?;
         self.rpcs

@@ -251,8 +251,8 @@ impl RpcQueue {
 
     /// Records that the program has dropped a no-wait consumer, if that has not started yet.
     pub(super) fn forget_consumer(&mut self, id: ConsumerId) {
-        let mut starting = self.queue.iter_mut().flat_map(|rpc| &mut rpc.consumer);
-        if let Some(consumer) = starting.find(|consumer| consumer.id() == Some(id)) {
+        let starting = self.queue.iter_mut().flat_map(|rpc| &mut rpc.consumer);
+        for consumer in starting.filter(|consumer| consumer.id() == Some(id)) {
             *consumer = consumer.after(Trigger::Dropped);
         }
     }

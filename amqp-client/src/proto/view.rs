@@ -39,9 +39,15 @@ pub(super) enum Refusal<'a> {
     Closing(&'a Arc<Closed>),
 }
 
-/// The largest frame that the server accepts.
-pub(super) fn frame_max(negotiated: &Option<TuneOk>) -> u32 {
-    negotiated.map_or(FRAME_MIN_SIZE, |negotiated| negotiated.frame_max)
+/// Checks that the server accepts a frame of this length.
+#[inline]
+pub(super) fn check_fits(frame: usize, negotiated: &Option<TuneOk>) -> Result<(), UsageError> {
+    let frame_max: u32 = negotiated.map_or(FRAME_MIN_SIZE, |negotiated| negotiated.frame_max);
+    let size: u64 = frame as u64;
+    if size > u64::from(frame_max) {
+        return Err(EncodeError::FrameTooLarge { size, frame_max }.into());
+    }
+    Ok(())
 }
 
 impl<P: PublishData> ChannelView<'_, P> {
@@ -63,17 +69,9 @@ impl<P: PublishData> ChannelView<'_, P> {
         }
     }
 
-    fn check_fits(&self, frame: usize) -> Result<(), UsageError> {
-        let (size, frame_max) = (frame as u64, frame_max(self.negotiated));
-        if size > u64::from(frame_max) {
-            return Err(EncodeError::FrameTooLarge { size, frame_max }.into());
-        }
-        Ok(())
-    }
-
     fn check<M: MethodFields>(&self, method: &M) -> Result<(), UsageError> {
         self.check_open()?;
-        self.check_fits(method_frame_len(method))
+        check_fits(method_frame_len(method), self.negotiated)
     }
 
     // ----- synchronous methods -----

@@ -183,15 +183,12 @@ impl<P: PublishData> Channel<P> {
     fn send_close(&mut self, closed: &Closed, shared: &mut Shared<P>) {
         self.send_acks(shared);
         self.send_all_deferred(shared);
-        let number: u16 = self.id.number;
         let close = channel::Close {
             reply_code: closed.code,
             reply_text: closed.text.as_borrowed(),
             ..Default::default()
         };
-        shared
-            .outgoing
-            .frames(&mut self.backlog, |buf| encode(number, &close, buf));
+        self.write_method(&close, shared);
     }
 
     fn send_close_ok(&mut self, shared: &mut Shared<P>) {

@@ -4,6 +4,7 @@ use amqp_codec::{MethodId, ShortStr, basic};
 
 use super::{Channel, Mode, Shared, encode};
 use crate::error::UsageError;
+use crate::proto::acks::ack;
 use crate::proto::consumers::Consumer;
 #[cfg(feature = "tokio")]
 use crate::proto::delivery::Delivery;
@@ -56,7 +57,8 @@ impl<P: PublishData> Channel<P> {
             consumer_tag: consume.consumer_tag.clone().into_owned(),
             prefetch,
             consumer: Some(consumer),
-            ..self.rpc(request, &consume, consume.no_ack)
+            no_ack: consume.no_ack,
+            ..self.rpc(request, &consume)
         }
     }
 
@@ -89,7 +91,7 @@ impl<P: PublishData> Channel<P> {
         deliveries: u16,
         shared: &mut Shared<P>,
     ) {
-        let mut rpc = self.rpc(Some(request), &basic_qos(deliveries, true), false);
+        let mut rpc = self.rpc(Some(request), &basic_qos(deliveries, true));
         rpc.prefetch = Some(deliveries);
         self.queue(rpc, shared);
     }
@@ -139,7 +141,8 @@ impl<P: PublishData> Channel<P> {
     ) {
         let is_quorum: IsQuorum = shared.queue_types.is_quorum(&get.queue);
         self.sent.read_from(&get.queue, is_quorum);
-        let rpc = self.rpc(Some(request), get, get.no_ack);
+        let mut rpc: Rpc = self.rpc(Some(request), get);
+        rpc.no_ack = get.no_ack;
         self.queue(rpc, shared);
     }
 
@@ -185,7 +188,7 @@ impl<P: PublishData> Channel<P> {
         };
         Rpc {
             consumer_tag: consumer_tag.clone(),
-            ..self.rpc(request, &cancel, false)
+            ..self.rpc(request, &cancel)
         }
     }
 
@@ -308,14 +311,7 @@ impl<P: PublishData> Channel<P> {
     ) {
         self.sent.settlement(how, &shared.broker);
         match how {
-            Settle::Ack => {
-                let ack = basic::Ack {
-                    delivery_tag,
-                    multiple,
-                    ..Default::default()
-                };
-                self.respond(&ack, shared);
-            }
+            Settle::Ack => self.respond(&ack(delivery_tag, multiple), shared),
             Settle::Nack { requeue } => {
                 let nack = basic::Nack {
                     delivery_tag,

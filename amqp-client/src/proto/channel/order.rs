@@ -271,6 +271,12 @@ impl<P: PublishData> Channel<P> {
         }
     }
 
+    /// Writes a method that nothing may defer.
+    pub(super) fn write_method(&mut self, method: &impl MethodFields, shared: &mut Shared<P>) {
+        let put = |buf: &mut Vec<u8>| encode(self.id.number, method, buf);
+        shared.outgoing.frames(&mut self.backlog, put);
+    }
+
     fn write(&mut self, output: Output, shared: &mut Shared<P>) {
         let (number, outgoing) = (self.id.number, &mut shared.outgoing);
         match output {
@@ -279,7 +285,7 @@ impl<P: PublishData> Channel<P> {
             }
             Output::Prefetch(prefetch) => {
                 for qos in self.qos_for(prefetch) {
-                    outgoing.frames(&mut self.backlog, |buf| encode(number, &qos, buf));
+                    self.write_method(&qos, shared);
                 }
             }
             Output::Message {

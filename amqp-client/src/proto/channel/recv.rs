@@ -118,8 +118,15 @@ impl<P: PublishData> Channel<P> {
             Method::TxRollbackOk(_) => self.recv_rollback_ok(method, shared)?,
             Method::BasicConsumeOk(ok) => self.recv_consume_ok(ok, method, shared)?,
             Method::BasicCancelOk(ok) => self.recv_cancel_ok(ok, method, shared)?,
-            Method::BasicRecoverOk(_) => self.recv_recover_ok(method, shared)?,
-            Method::BasicGetEmpty(_) => self.recv_get_empty(method, shared)?,
+            Method::BasicRecoverOk(_) => {
+                let rpc: Rpc = self.take_answered_rpc(method.id())?;
+                self.unsettled.recovered();
+                self.reply_as_is(&rpc, method, shared);
+            }
+            Method::BasicGetEmpty(_) => {
+                let rpc: Rpc = self.take_answered_rpc(method.id())?;
+                self.reply(&rpc, Reply::Got(None), shared);
+            }
             Method::BasicQosOk(_) if self.rpcs.recv_prefetch_ok() => {}
             plain_replies!() => self.recv_plain_reply(method, shared)?,
             // The server must not send a client-only method or a channel 0 method.
@@ -158,7 +165,9 @@ impl<P: PublishData> Channel<P> {
 
     /// Removes and returns the pending RPC that `reply` answers.
     pub(super) fn take_answered_rpc(&mut self, reply: MethodId) -> Result<Rpc, Violation> {
-        let rpc: Rpc = self.rpcs.recv_reply(reply).ok_or(self.unexpected(reply))?;
+        let Some(rpc) = self.rpcs.recv_reply(reply) else {
+            return Err(self.unexpected(reply));
+        };
         self.sent.request_answered();
         Ok(rpc)
     }
@@ -262,27 +271,6 @@ impl<P: PublishData> Channel<P> {
             return Default::default();
         };
         transaction.end()
-    }
-
-    fn recv_recover_ok(
-        &mut self,
-        method: &Method<'_>,
-        shared: &mut Shared<P>,
-    ) -> Result<(), Violation> {
-        let rpc = self.take_answered_rpc(method.id())?;
-        self.unsettled.recovered();
-        self.reply_as_is(&rpc, method, shared);
-        Ok(())
-    }
-
-    fn recv_get_empty(
-        &mut self,
-        method: &Method<'_>,
-        shared: &mut Shared<P>,
-    ) -> Result<(), Violation> {
-        let rpc = self.take_answered_rpc(method.id())?;
-        self.reply(&rpc, Reply::Got(None), shared);
-        Ok(())
     }
 
     // ----- methods that the server initiates -----

@@ -7,7 +7,7 @@
 use amqp_codec::{Method, MethodId, ReplyCode, ShortStr, channel};
 
 use super::life::Life;
-use super::{Channel, Mode, Shared, encode};
+use super::{Channel, Mode, Shared};
 use crate::error::{UsageError, Violation};
 use crate::proto::ids::RequestId;
 use crate::proto::publishes::PublishData;
@@ -56,7 +56,7 @@ impl<P: PublishData> Channel<P> {
         {
             let rpc = Rpc {
                 is_round_trip: true,
-                ..self.rpc(None, &self.unchanged_flow(), false)
+                ..self.rpc(None, &self.unchanged_flow())
             };
             self.queue(rpc, shared);
         }
@@ -69,10 +69,7 @@ impl<P: PublishData> Channel<P> {
             && matches!(&self.mode, Mode::Tx(transaction) if transaction.may_get_returns())
             && self.rpcs.start_round_trip_of_commit();
         if is_needed {
-            let (number, flow): (u16, channel::Flow) = (self.id.number, self.unchanged_flow());
-            shared
-                .outgoing
-                .frames(&mut self.backlog, |buf| encode(number, &flow, buf));
+            self.write_method(&self.unchanged_flow(), shared);
         }
         is_needed
     }

@@ -4,7 +4,7 @@ use amqp_codec::content::Property;
 use amqp_codec::frame::FRAME_OVERHEAD;
 use amqp_codec::{MethodId, ReplyCode};
 
-use super::{ChannelView, Refusal};
+use super::{ChannelView, Refusal, check_fits};
 use crate::error::{CloseCause, NotSent, PublishError, UsageError};
 use crate::message::{Message, Publication, Unsent};
 use crate::proto::channel::Mode;
@@ -114,7 +114,7 @@ impl<P: PublishData> ChannelView<'_, P> {
             false => TABLE_PREFIX_LEN + RETURN_HEADER_LEN,
         };
         let header = CONTENT_HEADER_FIXED + properties.encoded_len() + return_header_len;
-        self.check_fits(FRAME_OVERHEAD + header)
+        check_fits(FRAME_OVERHEAD + header, self.negotiated)
     }
 
     /// Checks whether flow control, the in-flight limits and the outgoing buffer allow a publish now. `need` has the
