@@ -19,11 +19,10 @@ pub use self::acker::Acker;
 pub use self::builder::DeliveryBuilder;
 use self::progress::{Fate, Progress};
 pub use self::progress::{Settled, Verdict};
-use self::received::Received;
-pub(super) use self::received::Taken;
+pub(super) use self::received::Received;
 use self::spans::fail_process_span;
 use super::feed::Source;
-use super::state::ConsumeState;
+use super::stream::IsStream;
 use crate::api;
 use crate::client::metrics::snapshot::Failure;
 use crate::driver::process_span;
@@ -60,8 +59,9 @@ enum Keeper {
 }
 
 impl Delivery {
-    pub(super) fn new(client: Arc<ConsumeState>, source: Arc<Source>, taken: Taken) -> Self {
-        let (received, fate) = Received::new(client, source, taken);
+    #[inline]
+    pub(super) fn new(received: Received) -> Self {
+        let fate: Fate = received.hand_out();
         Delivery::from_parts(Origin::Broker(received), Progress::new(fate))
     }
 
@@ -154,7 +154,7 @@ impl Delivery {
     /// Makes the holder responsible for a message from a stream, even after its consumer has ended. The subscription
     /// does not deliver it again.
     pub(in crate::client) fn keep_if_from_stream(&mut self) {
-        if let Some(received) = self.received().filter(|it| it.is_stream() == Some(true)) {
+        if let Some(received) = self.received().filter(|_| self.is_from_stream()) {
             received.move_past();
             self.progress(|progress| progress.is_kept = true);
         }
@@ -178,13 +178,13 @@ impl Delivery {
 
     pub(in crate::client) fn is_from_stream(&self) -> bool {
         self.received()
-            .is_some_and(|it| it.is_stream() == Some(true))
+            .is_some_and(|received| received.is_stream() == IsStream::Yes)
     }
 
     /// The offset of a message that is from a stream, or from a queue of unknown type that may be one.
     pub(in crate::client) fn offset_in_stream(&self) -> Option<u64> {
         let received = self.received()?;
-        (received.offset).filter(|_| received.is_stream() != Some(false))
+        (received.offset).filter(|_| received.is_stream() != IsStream::No)
     }
 
     /// Changes the prefetch limit of the consumer that has received this message.
@@ -196,7 +196,7 @@ impl Delivery {
 
     /// Waits until the end of its channel has put the message back into its queue.
     pub(in crate::client) async fn taken_back(&self) {
-        match self.received().filter(|it| it.is_stream() != Some(true)) {
+        match self.received().filter(|_| !self.is_from_stream()) {
             Some(received) => drop(received.source.channel.closed().await),
             None => std::future::pending().await,
         }

@@ -12,6 +12,7 @@ use tokio::sync::Notify;
 pub(super) use self::source::{Inlet, Source};
 use super::life::{Cause, Life, SubscriptionPhase, Trigger, Wake};
 use super::prefetch::{Prefetch, PrefetchEvent};
+use super::stream::IsStream;
 use crate::api::{Consume, Consumer};
 use crate::error::{Closed, Error};
 
@@ -55,17 +56,12 @@ struct Locked {
 }
 
 pub(super) enum Next {
-    Take(Permit),
+    /// The reader may take one delivery. That counts as held before it leaves the buffer, so the
+    /// owner finds it in one of the two places.
+    Take(Arc<Source>, IsStream),
     Wait,
     Interrupted(Interruption),
     End,
-}
-
-/// Lets the reader take one delivery. That counts as held before it leaves the buffer, so the owner
-/// finds it in one of the two places.
-pub(super) struct Permit {
-    pub(super) source: Arc<Source>,
-    pub(super) is_stream: Option<bool>,
 }
 
 impl Feed {
@@ -103,7 +99,7 @@ impl Feed {
 
     /// Whether the queue is known to be a stream.
     pub(super) fn is_stream(&self) -> bool {
-        self.read(|life| life.is_stream == Some(true))
+        self.read(|life| life.is_stream == IsStream::Yes)
     }
 
     pub(super) async fn wait_for(&self, holds: impl Fn(&Life) -> bool) {
@@ -143,10 +139,7 @@ impl Feed {
         }
         match (interruption.take(), source) {
             (Some(interruption), _) => Next::Interrupted(interruption),
-            (None, Some(source)) if life.hold() => Next::Take(Permit {
-                source: source.clone(),
-                is_stream: life.is_stream,
-            }),
+            (None, Some(source)) if life.hold() => Next::Take(source.clone(), life.is_stream),
             (None, _) => Next::Wait,
         }
     }

@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use amqp_codec::{MethodId, ShortStr};
 
-use super::delivery::{Delivery, Taken};
+use super::delivery::{Delivery, Received};
 use super::ending;
 use super::feed::{Acks, Feed, Inlet, Source};
 use super::state::ConsumeState;
+use super::stream::IsStream;
 use super::stream::position::Track;
 use crate::api::{Channel, Consume};
 use crate::client::session::pool::{GetCall, GetChannel, Pool};
@@ -25,7 +26,7 @@ pub(in crate::client) async fn get(
     let consume = Consume::new(queue);
     let queue = &consume.method()?.queue;
     let _use = shared.topology.use_queue(queue);
-    if shared.topology.facts(queue).is_stream == Some(true) {
+    if IsStream::declared(&consume, &shared.topology) == IsStream::Yes {
         return Err(UsageError::NotForStreams(MethodId::BASIC_GET).into());
     }
     ending::wait_for_dropped(shared, queue).await;
@@ -62,12 +63,8 @@ pub(in crate::client) async fn get(
         let source: Arc<Source> = Source::new(&feed, inlet, Track::default());
         feed.change(|life| life.window.hold(source.key));
         close_when_settled(shared, share, source.clone());
-        let taken = Taken {
-            message: got.delivery,
-            offset: None,
-            is_stream: Some(false),
-        };
-        Delivery::new(shared.clone(), source, taken)
+        let received = Received::new(shared.clone(), source, got.delivery, IsStream::No);
+        Delivery::new(received)
     }))
 }
 

@@ -21,6 +21,7 @@
 //! `Filling`, and the change begins from there.
 
 use self::SubscriptionPhase::*;
+use super::stream::IsStream;
 use super::window::{ConsumerKey, Window};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -142,9 +143,7 @@ pub(super) struct Life {
     phase: SubscriptionPhase,
     current: Option<ConsumerKey>,
     pub(super) window: Window,
-    /// `None` while the type of the queue is unknown. Until then, the position is kept as for a
-    /// stream, but no message is skipped.
-    pub(super) is_stream: Option<bool>,
+    pub(super) is_stream: IsStream,
     /// The last session on which the subscription has tried to consume. `None` if recovery need not
     /// wait for it.
     pub(super) tried_session: Option<u64>,

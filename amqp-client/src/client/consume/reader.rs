@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use super::delivery::{Delivery, Taken};
-use super::feed::{Feed, Interruption, Next, Permit, Source};
+use super::delivery::{Delivery, Received};
+use super::feed::{Feed, Interruption, Next, Source};
 use super::prefetch::PrefetchEvent;
 use super::state::ConsumeState;
-use super::stream::position::Mark;
+use super::stream::IsStream;
+use super::stream::position::{Mark, Track};
 use crate::api;
 use crate::client::event::ClientEvent;
 
@@ -43,34 +44,29 @@ impl Reader {
 
     pub(super) fn poll_item(&self, cx: &mut Context<'_>) -> Poll<Option<Item>> {
         loop {
-            let permit: Permit = match self.feed.next(cx.waker()) {
-                Next::Take(permit) => permit,
+            let (source, is_stream) = match self.feed.next(cx.waker()) {
+                Next::Take(source, is_stream) => (source, is_stream),
                 Next::Wait => return Poll::Pending,
                 Next::Interrupted(why) => return Poll::Ready(Some(Item::Interrupted(why))),
                 Next::End => return Poll::Ready(None),
             };
-            let message: api::Delivery = ready!(self.poll_message(&permit.source, cx));
-            if permit.source.is_near_limit
+            let message: api::Delivery = ready!(self.poll_message(&source, cx));
+            if source.is_near_limit
                 && !message.redelivered()
                 && self.feed.prefetch().is_near_delivery_limit()
             {
                 self.feed.note(PrefetchEvent::FreshMessage);
             }
-            let mut taken = Taken {
-                message,
-                offset: None,
-                is_stream: permit.is_stream,
-            };
-            if taken.is_stream != Some(false) && !self.track(&permit.source, &mut taken) {
+            let mut received = Received::new(self.client.clone(), source, message, is_stream);
+            if is_stream != IsStream::No && !self.track(&mut received) {
                 // The ack only makes room for the next message, so its failure does no harm.
-                let _ = taken.message.ack();
-            } else if taken.message.is_too_large() {
-                self.pass_over(&permit.source, taken);
+                let _ = received.message.ack();
+            } else if received.message.is_too_large() {
+                self.pass_over(&mut received);
             } else {
-                let delivery = Delivery::new(self.client.clone(), permit.source, taken);
-                return Poll::Ready(Some(Item::Delivery(delivery)));
+                return Poll::Ready(Some(Item::Delivery(Delivery::new(received))));
             }
-            permit.source.release();
+            received.source.release();
         }
     }
 
@@ -93,31 +89,36 @@ impl Reader {
 
     /// Records the offset of a message. Returns `false` if it is from a stream, and the application
     /// has settled it on an earlier consumer, or still can.
-    fn track(&self, source: &Source, taken: &mut Taken) -> bool {
-        let mark: Option<Mark> = Mark::of(&taken.message);
-        taken.offset = mark.map(|mark| mark.offset);
-        let is_needed: bool = mark.is_none_or(|mark| source.track.deliver(mark));
-        if taken.is_stream.is_none() && source.track.position.lock().outgrows_a_stream() {
-            self.feed
-                .change(|life| life.is_stream = life.is_stream.or(Some(false)));
+    fn track(&self, received: &mut Received) -> bool {
+        let track: &Track = &received.source.track;
+        let mark: Option<Mark> = Mark::of(&received.message);
+        received.offset = mark.map(|mark| mark.offset);
+        let is_needed: bool = mark.is_none_or(|mark| track.deliver(mark));
+        if received.is_stream == IsStream::Unknown && track.position.lock().outgrows_a_stream() {
+            self.feed.change(|life| {
+                if life.is_stream == IsStream::Unknown {
+                    life.is_stream = IsStream::No;
+                }
+            });
         }
-        is_needed || taken.is_stream.is_none()
+        is_needed || received.is_stream == IsStream::Unknown
     }
 
     /// Reports a message that is too large, and leaves it to the broker.
     #[cold]
-    fn pass_over(&self, source: &Source, mut taken: Taken) {
+    fn pass_over(&self, received: &mut Received) {
+        let (source, message) = (&received.source, &mut received.message);
         self.client.options.report(ClientEvent::MessageTooLarge {
             queue: source.queue().clone(),
-            message: taken.message.to_too_large(),
+            message: message.to_too_large(),
         });
-        if taken.is_stream == Some(true) {
+        if received.is_stream == IsStream::Yes {
             // The message stays in the stream.
-            source.track.move_past(taken.offset);
-            let _ = taken.message.ack();
+            source.track.move_past(received.offset);
+            let _ = message.ack();
         } else if source.needs_acks() {
-            taken.message.disarm();
-            let count: u64 = taken.message.delivery_count();
+            message.disarm();
+            let count: u64 = message.delivery_count();
             self.feed
                 .change(|life| life.window.count_too_large(source.key, count));
         } else {

@@ -6,10 +6,11 @@ use std::time::Duration;
 use amqp_codec::{MethodId, ShortStr};
 use tokio::time::sleep;
 
+use crate::api::Consume;
 use crate::client::backoff::Backoff;
 use crate::client::broker_errors::Verdict;
 use crate::client::consume::state::ConsumeState;
-use crate::client::consume::stream;
+use crate::client::consume::stream::{self, IsStream};
 use crate::client::event::NotDeclared;
 use crate::client::session::pool::Pool;
 use crate::client::topology::description::{Role, Topology};
@@ -98,23 +99,24 @@ pub(super) async fn check(client: &ConsumeState, queue: QueueDeclare) -> Result<
     }
 }
 
-/// Whether a queue is a stream. `None` if the broker cannot tell, or the user may not ask. Fails if it does not answer.
-pub(super) async fn is_stream(
-    client: &ConsumeState,
-    queue: &ShortStr<'static>,
-) -> Result<Option<bool>, Error> {
-    if let Some(is_stream) = client.topology.facts(queue).is_stream {
-        return Ok(Some(is_stream));
+/// Whether a queue is a stream. `Unknown` if the broker cannot tell, or the user may not ask.
+/// Fails if it does not answer.
+pub(super) async fn is_stream(client: &ConsumeState, queue: &str) -> Result<IsStream, Error> {
+    let consume = Consume::new(queue);
+    let declared = IsStream::declared(&consume, &client.topology);
+    if declared != IsStream::Unknown {
+        return Ok(declared);
     }
+    let queue: &ShortStr<'static> = &consume.method.queue;
     let probe = |pool: Arc<Pool>| async move {
         if !pool.connection.broker().refuses_offset_without_stream {
-            return Ok(None);
+            return Ok(IsStream::Unknown);
         }
-        stream::takes_offset(client, &pool, queue).await.map(Some)
+        stream::ask_type(client, &pool, queue).await
     };
     let reading = (MethodId::BASIC_CONSUME, queue.clone());
     match client.read_queue(&reading, probe).await {
-        Err(error) if is_refusal(&error) => Ok(None),
+        Err(error) if is_refusal(&error) => Ok(IsStream::Unknown),
         answer => answer,
     }
 }

@@ -11,6 +11,7 @@ use super::room::Room;
 use super::{existing, retry_queues, route};
 use crate::api::{self, Channel, Consume};
 use crate::client::consume::state::ConsumeState;
+use crate::client::consume::stream::IsStream;
 use crate::client::publish::failure::PublishFailure;
 use crate::client::publish::publisher::Publisher;
 use crate::client::session::connections::Route;
@@ -40,8 +41,8 @@ pub(in crate::client) async fn replay_parked(
     let consume = Consume::new(queue);
     // A message that is taken and put back can count against a delivery limit.
     existing::check(shared, QueueDeclare::new(queue)).await?;
-    let is_stream: Option<bool> = existing::is_stream(shared, &consume.method()?.queue).await?;
-    if is_stream == Some(true) {
+    let is_stream: IsStream = existing::is_stream(shared, queue).await?;
+    if is_stream == IsStream::Yes {
         return Err(Error::other(TO_A_STREAM));
     }
     shared
@@ -52,7 +53,7 @@ pub(in crate::client) async fn replay_parked(
     let replay = &Replay {
         publisher: publisher.on_second_connection(),
         queue,
-        may_be_stream: is_stream.is_none(),
+        may_be_stream: is_stream == IsStream::Unknown,
         progress: Mutex::default(),
     };
     let reading = (MethodId::BASIC_GET, parked.method()?.queue.clone());

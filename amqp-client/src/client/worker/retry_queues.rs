@@ -8,10 +8,9 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use amqp_codec::ShortStr;
-
 use super::existing::{self, Presence};
 use crate::client::consume::state::ConsumeState;
+use crate::client::consume::stream::IsStream;
 use crate::client::event::NotDeclared;
 use crate::client::topology::description::{Role, Topology};
 use crate::declare::{DeadLetterStrategy, QueueDeclare, QueueOverflow, QueueType};
@@ -118,9 +117,8 @@ impl Places {
             && let Err(error) = retries.add_retries(client, queue, schedule).await
         {
             // A stream needs no retry queue.
-            let name: ShortStr<'static> = QueueDeclare::new(queue).method.queue;
             if error.kind() != ErrorKind::Other
-                || existing::is_stream(client, &name).await? != Some(true)
+                || existing::is_stream(client, queue).await? != IsStream::Yes
             {
                 return Err(error);
             }

@@ -11,8 +11,9 @@ use super::retries::Failures;
 use super::retry_queues::{Places, Schedule};
 use crate::api::Consume;
 use crate::client::consume::state::ConsumeState;
+use crate::client::consume::stream::IsStream;
 use crate::error::Error;
-use crate::proto::{Behaviour, STREAM_OFFSET};
+use crate::proto::Behaviour;
 
 pub(super) enum Setup {
     Running {
@@ -88,8 +89,7 @@ async fn declare_places(
         return Ok(());
     };
     let client: &ConsumeState = &failures.client.consume;
-    let is_stream: bool = client.topology.facts(&consume.method.queue).is_stream == Some(true)
-        || consume.method.arguments.contains_key(STREAM_OFFSET);
+    let is_stream: bool = IsStream::declared(&consume, &client.topology) == IsStream::Yes;
     let in_queues: bool = broker.keeps_dead_letters && failures.schedule.retries > 0 && !is_stream;
     let schedule: Option<&Schedule> = in_queues.then_some(&failures.schedule);
     places.declare(client, &failures.queue, schedule).await

@@ -13,65 +13,57 @@ use crate::api;
 use crate::client::consume::delivery_limit;
 use crate::client::consume::feed::Source;
 use crate::client::consume::state::ConsumeState;
+use crate::client::consume::stream::IsStream;
 use crate::client::metrics::snapshot::Failure;
 use crate::client::topology::description::QueueFacts;
 use crate::driver::trace::settle_span;
 use crate::error::OneLine;
 
-/// A delivery that counts as held.
-pub(in crate::client::consume) struct Taken {
+/// A message from the broker. If it needs an ack, it counts as held until [`settle`](Self::settle) or
+/// [`abandon`](Self::abandon) is called on it or on a copy, once.
+pub(in crate::client::consume) struct Received {
     pub(in crate::client::consume) message: api::Delivery,
     /// The offset, if the message may be from a stream.
     pub(in crate::client::consume) offset: Option<u64>,
-    /// What is known about the type of the queue.
-    pub(in crate::client::consume) is_stream: Option<bool>,
-}
-
-/// A message from the broker. If it needs an ack, it counts as held until [`settle`](Self::settle) or
-/// [`abandon`](Self::abandon) is called on it or on a copy, once.
-pub(super) struct Received {
-    pub(super) message: api::Delivery,
-    /// The offset, if the message may be from a stream.
-    pub(super) offset: Option<u64>,
-    pub(super) source: Arc<Source>,
+    pub(in crate::client::consume) source: Arc<Source>,
     pub(super) client: Arc<ConsumeState>,
-    is_stream: Option<bool>,
+    /// What was known at the delivery. A queue of another type may replace the stream later.
+    pub(in crate::client::consume) is_stream: IsStream,
     since: Instant,
 }
 
 impl Received {
-    pub(super) fn new(
+    #[inline]
+    pub(in crate::client::consume) fn new(
         client: Arc<ConsumeState>,
         source: Arc<Source>,
-        taken: Taken,
-    ) -> (Self, Fate) {
-        let Taken {
+        message: api::Delivery,
+        is_stream: IsStream,
+    ) -> Self {
+        Received {
             message,
-            offset,
-            is_stream,
-        } = taken;
-        client
-            .recorder
-            .deliver(message.redelivered(), source.needs_acks());
-        let fate = if source.needs_acks() {
-            let requeues = source.consume.requeue_dropped && is_stream != Some(true);
-            Fate::Held {
-                on_drop: requeues.then_some(Verdict::Requeue),
-            }
-        } else {
-            source.track.move_past(offset);
-            source.release();
-            Fate::Settled(Verdict::Ack)
-        };
-        let received = Received {
-            message,
-            offset,
+            offset: None,
             source,
             client,
             is_stream,
             since: Instant::now(),
-        };
-        (received, fate)
+        }
+    }
+
+    /// Records that the application gets the message.
+    #[inline]
+    pub(super) fn hand_out(&self) -> Fate {
+        let (source, recorder) = (&self.source, &self.client.recorder);
+        recorder.deliver(self.message.redelivered(), source.needs_acks());
+        if !source.needs_acks() {
+            self.move_past();
+            source.release();
+            return Fate::Settled(Verdict::Ack);
+        }
+        let requeues: bool = source.consume.requeue_dropped && self.is_stream != IsStream::Yes;
+        Fate::Held {
+            on_drop: requeues.then_some(Verdict::Requeue),
+        }
     }
 
     /// Returns a copy without the body.
@@ -90,9 +82,11 @@ impl Received {
 
     /// Whether the message is from a stream. The subscription may learn that after the delivery.
     #[inline]
-    pub(super) fn is_stream(&self) -> Option<bool> {
-        self.is_stream
-            .or_else(|| self.source.feed.read(|life| life.is_stream))
+    pub(super) fn is_stream(&self) -> IsStream {
+        match self.is_stream {
+            IsStream::Unknown => self.source.feed.read(|life| life.is_stream),
+            known => known,
+        }
     }
 
     pub(super) fn move_past(&self) {

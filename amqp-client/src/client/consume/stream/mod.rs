@@ -3,7 +3,9 @@
 mod open;
 pub(super) mod position;
 mod probe;
+mod queue_type;
 mod resume;
 
-pub(in crate::client) use probe::takes_offset;
+pub(in crate::client) use probe::ask_type;
+pub(in crate::client) use queue_type::IsStream;
 pub(super) use resume::Bookmark;

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use super::open::open;
 use super::position::Mark;
+use super::queue_type::IsStream;
 use crate::api::Consume;
 use crate::client::consume::feed::{Acks, Inlet};
 use crate::client::consume::state::ConsumeState;
@@ -20,12 +21,13 @@ use crate::error::Error;
 use crate::error::reason::Reason;
 
 /// Asks whether a queue is a stream. RabbitMQ logs a channel error if it is none.
-pub(in crate::client) async fn takes_offset(
+pub(in crate::client) async fn ask_type(
     shared: &ConsumeState,
     pool: &Arc<Pool>,
     queue: &ShortStr<'static>,
-) -> Result<bool, Error> {
-    Ok((probe(shared, pool, queue, StreamOffset::Next).await?).is_some())
+) -> Result<IsStream, Error> {
+    let probe: Option<Inlet> = probe(shared, pool, queue, StreamOffset::Next).await?;
+    Ok(probe.map_or(IsStream::No, |_| IsStream::Yes))
 }
 
 /// Starts a consumer for one message. Returns `None` if the queue is no stream.

@@ -1,7 +1,6 @@
 //! Decides where each consumer of a stream starts.
 //!
-//! No method identifies a stream, so the client compares messages at offsets that it knows. While the type of a queue is
-//! unknown, the client keeps its position as for a stream, and skips no message.
+//! No method identifies a stream, so the client compares messages at offsets that it knows.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -13,7 +12,8 @@ use tokio::time::{Instant, sleep};
 
 use super::open::{open, open_beside};
 use super::position::{Mark, Start, Track};
-use super::probe::{self, is_no_stream, takes_offset};
+use super::probe::{self, ask_type, is_no_stream};
+use super::queue_type::IsStream;
 use crate::api::{Consume, Consumer};
 use crate::client::broker_errors::Verdict;
 use crate::client::consume::feed::{Feed, Inlet, Source};
@@ -61,12 +61,13 @@ impl Bookmark {
         let (queue, broker) = (&consume.method.queue, pool.connection.broker());
         let offset = consume.method.arguments.get(STREAM_OFFSET);
         let is_stream = match offset {
-            Some(_) => Some(true),
-            None if consume.method.no_ack || consume.prefetch == 0 => Some(false),
-            None => shared.topology.facts(queue).is_stream,
+            // A stream refuses such a consumer.
+            None if consume.method.no_ack || consume.prefetch == 0 => IsStream::No,
+            Some(_) | None => IsStream::declared(consume, &shared.topology),
         };
+        let can_pin: bool = is_stream == IsStream::Yes && broker.counts_streams;
         let named: Option<StreamOffset> = match offset.as_ref().map(|offset| offset.as_str()) {
-            _ if is_stream != Some(true) || !broker.counts_streams || consume.method.no_ack => None,
+            _ if !can_pin || consume.method.no_ack => None,
             None | Some(Some("next")) => Some(StreamOffset::Next),
             Some(Some("first")) => Some(StreamOffset::First),
             Some(Some("last")) => Some(StreamOffset::Last),
@@ -101,7 +102,7 @@ impl Bookmark {
 
     /// Whether the type of the queue is unknown, and the broker can tell it.
     pub(in crate::client::consume) fn can_find_type(&self) -> bool {
-        self.is_stream().is_none() && self.broker().refuses_offset_without_stream
+        self.is_stream() == IsStream::Unknown && self.broker().refuses_offset_without_stream
     }
 
     fn broker(&self) -> Behaviour {
@@ -109,20 +110,20 @@ impl Bookmark {
     }
 
     fn may_probe(&self) -> bool {
-        self.is_stream() == Some(true) || self.can_find_type()
+        self.is_stream() == IsStream::Yes || self.can_find_type()
     }
 
-    fn is_stream(&self) -> Option<bool> {
+    fn is_stream(&self) -> IsStream {
         self.feed.read(|life| life.is_stream)
     }
 
-    fn set_type(&self, is_stream: bool) {
-        self.feed.change(|life| life.is_stream = Some(is_stream));
+    fn set_type(&self, is_stream: IsStream) {
+        self.feed.change(|life| life.is_stream = is_stream);
     }
 
     /// Asks the broker whether the queue is a stream, without waiting for a delivery.
     pub(in crate::client::consume) async fn find_type(&mut self) -> Result<(), Error> {
-        self.set_type(takes_offset(&self.shared, &self.pool, self.feed.queue()).await?);
+        self.set_type(ask_type(&self.shared, &self.pool, self.feed.queue()).await?);
         Ok(())
     }
 
@@ -134,7 +135,7 @@ impl Bookmark {
     /// The broker has cancelled the consumer, so the stream may be a new one. A consumer at an offset that it lacks
     /// would be silent, and without a probe only the start of the stream is sure to skip nothing.
     pub(in crate::client::consume) fn note_cancel(&mut self) {
-        if self.is_stream().is_none() && !self.may_probe() {
+        if self.is_stream() == IsStream::Unknown && !self.may_probe() {
             self.start_over();
         }
     }
@@ -149,7 +150,7 @@ impl Bookmark {
         let prefetch: u16 = self.feed.prefetch().limit();
         let consume: Consume = self.feed.consume.clone().prefetch(prefetch);
         let inlet: Inlet = match predecessor {
-            _ if self.is_stream() != Some(false) => self.open_at_position(&consume).await?,
+            _ if self.is_stream() != IsStream::No => self.open_at_position(&consume).await?,
             Some(old) if old.committer.is_some() => {
                 open_beside(&self.shared, pool, consume, old).await?
             }
@@ -174,7 +175,9 @@ impl Bookmark {
         let at = |offset: StreamOffset| probe::at(&self.pool, limited.clone(), offset);
         let opened = match self.offset() {
             Start::At(offset) => self.open(&at(offset)).await,
-            Start::Before(_) if self.broker().starts_at_oldest && self.is_stream().is_none() => {
+            Start::Before(_)
+                if self.broker().starts_at_oldest && self.is_stream() == IsStream::Unknown =>
+            {
                 self.open(consume).await
             }
             Start::Before(age) => match self.open_before(&limited, age).await {
@@ -191,10 +194,10 @@ impl Bookmark {
             },
         };
         match &opened {
-            Ok(_) if self.broker().refuses_offset_without_stream => self.set_type(true),
+            Ok(_) if self.broker().refuses_offset_without_stream => self.set_type(IsStream::Yes),
             Err(error) if is_no_stream(error) => {
                 let inlet: Inlet = self.open(consume).await?;
-                self.set_type(false);
+                self.set_type(IsStream::No);
                 return Ok(inlet);
             }
             Err(error) if Verdict::of(error) == Verdict::Gone => _ = self.start_over(),
@@ -236,7 +239,7 @@ impl Bookmark {
         &mut self,
         consumer: &Consumer,
     ) -> Result<(), Replaced> {
-        if self.is_stream() == Some(false) {
+        if self.is_stream() == IsStream::No {
             return Ok(());
         }
         tokio::select! {
@@ -248,7 +251,7 @@ impl Bookmark {
             Some(Some(first)) => first,
             // A stream puts an offset on each message.
             Some(None) => {
-                self.set_type(false);
+                self.set_type(IsStream::No);
                 return Ok(());
             }
             None => return Ok(()),
@@ -257,13 +260,13 @@ impl Bookmark {
             Some(anchor) if first == anchor => None,
             // LavinMQ reads an offset beyond the end as `next`.
             Some(anchor) if first.offset <= anchor.offset => return Err(self.start_over()),
-            _ if self.is_origin(first) && self.is_stream() == Some(true) => Some(first),
+            _ if self.is_origin(first) && self.is_stream() == IsStream::Yes => Some(first),
             _ => self.oldest().await,
         };
         if oldest.is_some_and(|oldest| self.contradicts_origin(oldest)) {
             return Err(self.start_over());
         }
-        if self.is_stream().is_none() && !self.may_probe() && self.anchor.is_none() {
+        if self.is_stream() == IsStream::Unknown && !self.may_probe() && self.anchor.is_none() {
             let queue = OneLine(self.feed.queue());
             tracing::warn!(%queue, "the queue may be a stream, and this broker cannot tell: name its type in the topology");
         }
@@ -307,7 +310,7 @@ impl Bookmark {
     fn start_at(&self, first: Mark, oldest: Option<Mark>) {
         let lost = self.track.position.lock().start_at(first);
         let lost = match self.start {
-            _ if self.is_stream() != Some(true) => Some(0),
+            _ if self.is_stream() != IsStream::Yes => Some(0),
             _ if self.anchor.is_some() => Some(lost),
             _ if self.is_origin(first) || oldest.is_some_and(|mark| mark.offset < first.offset) => {
                 Some(0)
@@ -355,7 +358,7 @@ impl Bookmark {
         let queue = self.feed.queue();
         let probe = probe::probe(&self.shared, &self.pool, queue, StreamOffset::First);
         let probe: Option<Inlet> = probe.await.ok()?;
-        self.set_type(probe.is_some());
+        self.set_type(probe.as_ref().map_or(IsStream::No, |_| IsStream::Yes));
         probe::message_of(&self.shared, &probe?).await
     }
 
@@ -364,7 +367,7 @@ impl Bookmark {
         self.track = Track::default();
         self.start = Start::At(StreamOffset::First);
         let known = self.anchor.take().or(self.origin.take());
-        if known.is_some() && self.is_stream() == Some(true) {
+        if known.is_some() && self.is_stream() == IsStream::Yes {
             let queue = self.feed.queue().clone();
             let event = ClientEvent::StreamReplaced { queue };
             self.shared.options.report(event);

@@ -12,11 +12,11 @@ use super::precheck::Precheck;
 use crate::api::{Canceller, Consume};
 use crate::client::consume::feed::Acks;
 use crate::client::consume::state::ConsumeState;
+use crate::client::consume::stream::IsStream;
 use crate::client::consume::subscription::Subscription;
 use crate::client::publish::state::PublishState;
 use crate::client::session::connections::Handle;
 use crate::error::Error;
-use crate::proto::STREAM_OFFSET;
 
 const NO_STREAM: &str =
     "a stream cannot be consumed in transactions, because an ack does not remove its message";
@@ -45,20 +45,14 @@ impl TxSubscription {
         if method.no_ack {
             return Err(Error::other(NEEDS_ACKS));
         }
-        if method.arguments.contains_key(STREAM_OFFSET)
-            || client.topology.facts(&method.queue).is_stream == Some(true)
-        {
+        if IsStream::declared(&consume, &client.topology) == IsStream::Yes {
             return Err(Error::other(NO_STREAM));
         }
         let precheck: Arc<Precheck> = Arc::new(Precheck::new(method.queue.clone()));
+        let subscription =
+            Subscription::start_with(handle, consuming, consume, Acks::InTransactions).await?;
         Ok(TxSubscription {
-            subscription: Subscription::start_with(
-                handle,
-                consuming,
-                consume,
-                Acks::InTransactions,
-            )
-            .await?,
+            subscription,
             client,
             precheck,
         })
