@@ -19,6 +19,7 @@ use super::feed::{Feed, Source};
 use super::life::SubscriptionPhase::{Ended, Released, Stopping};
 use super::life::{Cause, Life, Trigger};
 use super::state::ConsumeState;
+use super::window::Window;
 use crate::api::Consumer;
 use crate::client::topology::description::QueueFacts;
 use crate::driver::Unread;
@@ -95,10 +96,7 @@ pub(super) async fn delay_close(
 /// Keeps the messages that are too large from coming again, for as long as the subscription consumes.
 async fn keep_too_large(source: &Source) {
     let is_released = |life: &Life| matches!(life.phase(), Released(_) | Ended(_));
-    if source
-        .feed
-        .read(|life| life.window.may_keep_channel(source.key))
-    {
+    if source.ask(Window::may_keep_channel) {
         tokio::select! {
             biased;
             _ = source.channel.closed() => {}
@@ -158,7 +156,7 @@ async fn commit_requeues(shared: &ConsumeState, source: &Source) {
 /// A full prefetch limit proves that all acks are in effect. A quorum queue counts the close as a failed delivery, so
 /// no message goes back in this way twice.
 async fn hands_over_by_closing(source: &Source, consumer: &Consumer, facts: QueueFacts) -> bool {
-    let Some(room) = source.feed.read(|life| life.window.room(source.key)) else {
+    let Some(room) = source.ask(Window::room) else {
         return false;
     };
     facts.single_active
@@ -188,10 +186,7 @@ async fn close(shared: &ConsumeState, source: &Source, facts: QueueFacts) {
         _ = source.channel.closed() => {}
         () = source.drained() => {}
     }
-    if let Some(count) = source
-        .feed
-        .read(|life| life.window.highest_too_large(source.key))
-    {
+    if let Some(count) = source.ask(Window::highest_too_large) {
         source.channel.requeue_too_large();
         delivery_limit::report(shared, source, count, facts);
     }

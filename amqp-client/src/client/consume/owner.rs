@@ -12,14 +12,16 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use self::successor::Step;
 pub(super) use self::successor::can_change_prefetch;
-use self::successor::{Changes, Step};
 use super::ending;
 use super::feed::{Acks, Feed, Interruption, Source};
 use super::life::{Life, Trigger};
 use super::prefetch::PrefetchEvent;
 use super::state::ConsumeState;
 use super::stream::Bookmark;
+use super::window::Window;
+use crate::api::Connection;
 use crate::client::backoff::{Backoff, pause};
 use crate::client::broker_errors::{Verdict, is_down_or_silent};
 use crate::client::event::ClientEvent;
@@ -39,10 +41,12 @@ struct Owner {
     feed: Arc<Feed>,
     facts: QueueFacts,
     reading: Reading,
-    /// The pool of the last attempt.
-    pool: Arc<Pool>,
     bookmark: Bookmark,
-    changes: Changes,
+    /// A consumer that has started, and waits until the deliveries of the current one are read.
+    successor: Option<Arc<Source>>,
+    /// The earliest time for another change of the prefetch.
+    next_change: Option<Instant>,
+    change_backoff: Backoff,
     /// Waits for the channels of replaced consumers of a stream.
     retired: JoinSet<Arc<Closed>>,
     backoff: Backoff,
@@ -66,23 +70,23 @@ pub(super) async fn start(shared: &Arc<ConsumeState>, feed: &Arc<Feed>) -> Resul
         // A close waits for this consumer, so that its messages do not count as failed.
         let open: watch::Receiver<()> = shared.open_consumers.subscribe();
         let (bookmark, source) = Bookmark::begin(shared, &pool, feed).await?;
-        Ok((pool, bookmark, source, open))
+        Ok((bookmark, source, open))
     };
     let queue_use = shared.topology.use_queue(feed.queue());
     let reading = (MethodId::BASIC_CONSUME, feed.queue().clone());
-    let (pool, bookmark, source, open) = shared.read_queue(&reading, attempt).await?;
+    let (bookmark, source, open) = shared.read_queue(&reading, attempt).await?;
     shared.subscriptions.note_consumer(feed.queue());
     feed.change(|life| life.tried_session = Some(0));
     feed.accept(&source);
-    let facts = shared.topology.facts(feed.queue());
     let owner = Owner {
         shared: shared.clone(),
         feed: feed.clone(),
-        facts,
+        facts: shared.topology.facts(feed.queue()),
         bookmark,
-        changes: Changes::new(),
+        successor: None,
+        next_change: None,
+        change_backoff: Backoff::slow(),
         reading,
-        pool,
         retired: JoinSet::new(),
         backoff: Backoff::steady(),
         _use: queue_use,
@@ -95,6 +99,10 @@ pub(super) async fn start(shared: &Arc<ConsumeState>, feed: &Arc<Feed>) -> Resul
 }
 
 impl Owner {
+    fn connection(&self) -> &Connection {
+        &self.bookmark.pool.connection
+    }
+
     async fn run(mut self, first: Arc<Source>) {
         let (shared, feed) = (self.shared.clone(), self.feed.clone());
         tokio::select! {
@@ -119,7 +127,7 @@ impl Owner {
             self.feed.take_source();
             self.abort_change();
             self.bookmark.rewind();
-            let has_acked: bool = self.feed.read(|life| life.window.has_acked(source.key));
+            let has_acked: bool = source.ask(Window::has_acked);
             if interruption.is_some() {
                 self.feed.change(|life| life.window.interrupt(source.key));
             }
@@ -180,8 +188,8 @@ impl Owner {
         };
         let interruption = match end {
             // A graceful close of the connection cancels its consumers first.
-            ConsumerEnd::Cancelled if !self.pool.connection.is_open() => {
-                Interruption::Connection(self.pool.connection.closed().await)
+            ConsumerEnd::Cancelled if !self.connection().is_open() => {
+                Interruption::Connection(self.connection().closed().await)
             }
             ConsumerEnd::Cancelled | ConsumerEnd::CancelledByServer => Interruption::Cancelled,
             ConsumerEnd::ChannelClosed(closed) => match &closed.cause {
@@ -227,7 +235,7 @@ impl Owner {
             tokio::select! {
                 biased;
                 _ = consumer.wait_for_unread(1) => break,
-                () = self.changes.due(&self.feed) => {}
+                () = successor::due(&self.feed, self.next_change) => {}
             }
             if let Err(error) = self.bookmark.find_type().await {
                 self.postpone_change(&error);
@@ -249,7 +257,7 @@ impl Owner {
                 biased;
                 end = consumer.ended() => return Step::Ended(end),
                 closed = successor::lost(&mut self.retired) => return Step::Ended(ConsumerEnd::ChannelClosed(closed)),
-                () = self.changes.due(&self.feed) => {}
+                () = successor::due(&self.feed, self.next_change) => {}
                 () = stall::harms_others(source, consumer, self.facts), if can_end_stall => {
                     return self.end_stall(source, consumer).await;
                 }
@@ -280,11 +288,11 @@ impl Owner {
                 // Not for the first attempt: the client declares the queue after each cancel.
                 () = shared.topology.declared(&key), if refused_since.is_some() => true,
                 _ = pause(delay, until) => false,
-                _ = self.pool.connection.closed() => false,
+                _ = self.connection().closed() => false,
             };
             let session = self.choose_connection(until).await;
             let name: Option<ShortStr<'static>> = shared.topology.server_named(&queue).flatten();
-            let started = self.bookmark.resume(&self.pool, None).await;
+            let started = self.bookmark.resume(None).await;
             if let Ok(source) = &started {
                 self.feed.accept(source);
             }
@@ -297,7 +305,7 @@ impl Owner {
             };
             if !self.is_refusal(&error, &session) {
                 refused_since = None;
-                if !self.pool.connection.is_open() {
+                if !self.connection().is_open() {
                     continue;
                 }
             } else if refused_since.get_or_insert_with(Instant::now).elapsed()
@@ -310,7 +318,7 @@ impl Owner {
                 shared.topology.check(&key);
             } else if let Some(name) = name
                 && is_down_or_silent(&error)
-                && self.pool.connection.blocked().is_none()
+                && self.connection().blocked().is_none()
             {
                 shared.topology.replace(&key, &name);
             }
@@ -325,10 +333,8 @@ impl Owner {
     async fn choose_connection(&mut self, until: Instant) -> Arc<Session> {
         loop {
             let mut session = wait_for_session(&self.shared).await;
-            let (quarantine, suspect) = (
-                &self.shared.connections.quarantine,
-                Suspect::reading(&self.reading),
-            );
+            let quarantine = &self.shared.connections.quarantine;
+            let suspect = Suspect::reading(&self.reading);
             if quarantine.contains(&suspect) {
                 // The client gets ready without this subscription.
                 self.feed.change(|life| life.tried_session = None);
@@ -340,7 +346,7 @@ impl Owner {
             self.shared.topology.readable(&queue).await;
             let route = Route::Reading(&self.reading);
             if let Some(pool) = self.shared.connections.pool_of(&session, route).await {
-                self.pool = pool;
+                self.bookmark.pool = pool;
                 return session;
             }
         }
@@ -348,7 +354,7 @@ impl Owner {
 
     /// Whether a failed attempt counts towards giving up.
     fn is_refusal(&self, error: &Error, session: &Session) -> bool {
-        let is_on_spare = !Arc::ptr_eq(&self.pool, &session.main);
+        let is_on_spare = !Arc::ptr_eq(&self.bookmark.pool, &session.main);
         match error.kind() {
             ErrorKind::ChannelClosed => Verdict::of(error) != Verdict::Expired,
             // A server-named queue is not restored.
@@ -357,7 +363,7 @@ impl Owner {
                 is_on_spare || self.shared.may_be_cause(&self.reading, error)
             }
             // The broker does not reply while it blocks a connection, but it blocks the spare one only if that publishes.
-            _ => is_on_spare && self.pool.connection.blocked().is_none(),
+            _ => is_on_spare && self.connection().blocked().is_none(),
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::api::{Channel, Consume, Consumer};
 use crate::client::consume::life::Life;
 use crate::client::consume::stream::position::Track;
 use crate::client::consume::tx::committer::Committer;
-use crate::client::consume::window::ConsumerKey;
+use crate::client::consume::window::{ConsumerKey, Window};
 use crate::proto::Behaviour;
 
 /// What the client has opened at the broker to get deliveries.
@@ -67,11 +67,9 @@ impl Source {
         }
     }
 
-    /// Waits until the application has found the end of the deliveries, or may take no more.
-    pub(in crate::client::consume) async fn read_out(&self) {
-        self.feed
-            .wait_for(|life| life.current() != Some(self.key))
-            .await;
+    /// Asks the subscription's window about this consumer.
+    pub(in crate::client::consume) fn ask<T>(&self, ask: fn(&Window, ConsumerKey) -> T) -> T {
+        self.feed.read(|life| ask(&life.window, self.key))
     }
 
     /// Waits until the application holds no delivery, and will get none.

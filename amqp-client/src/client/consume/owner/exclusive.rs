@@ -13,13 +13,14 @@ impl Owner {
             return;
         }
         let queue = self.feed.queue().clone();
-        if self.feed.is_stream() && self.pool.connection.broker().streams_ignore_exclusive {
+        if self.feed.is_stream() && self.connection().broker().streams_ignore_exclusive {
             return warn(&queue);
         }
         // No method tells the type of a queue, but a second consumer proves that the flag is ignored. The check has a
         // channel of its own, because the user may lack the right for it.
-        let (pool, name) = (self.pool.clone(), self.shared.topology.name(&queue));
-        self.pool.runtime.spawn(async move {
+        let pool = self.bookmark.pool.clone();
+        let name = self.shared.topology.name(&queue);
+        self.bookmark.pool.runtime.spawn(async move {
             let declare = QueueDeclare::new(name?).passive();
             let info = pool.channel().await?.queue_declare(declare).await?;
             if info.consumer_count > 1 {

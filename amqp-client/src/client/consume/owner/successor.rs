@@ -14,12 +14,12 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Owner;
 use crate::api::Consumer;
-use crate::client::backoff::Backoff;
 use crate::client::broker_errors::Verdict;
 use crate::client::consume::feed::{Acks, Feed, Interruption, Source};
 use crate::client::consume::life::{Life, Trigger};
 use crate::client::consume::prefetch::PrefetchEvent;
 use crate::client::consume::state::ConsumeState;
+use crate::client::consume::window::Window;
 use crate::client::consume::{delivery_limit, ending};
 use crate::client::topology::description::QueueFacts;
 use crate::driver::ConsumerEnd;
@@ -31,13 +31,6 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// The most channels that a subscription keeps open for messages that are too large.
 const MAX_SPARE_CHANNELS: usize = 64;
 
-pub(super) struct Changes {
-    not_before: Option<Instant>,
-    backoff: Backoff,
-    /// A consumer that has started, and waits until the deliveries of the current one are read.
-    successor: Option<Arc<Source>>,
-}
-
 /// What follows on a consumer.
 pub(super) enum Step {
     Ended(ConsumerEnd),
@@ -46,22 +39,12 @@ pub(super) enum Step {
     Restart,
 }
 
-impl Changes {
-    pub(super) fn new() -> Self {
-        Changes {
-            not_before: None,
-            backoff: Backoff::slow(),
-            successor: None,
-        }
+/// Waits until it is time for a change.
+pub(super) async fn due(feed: &Feed, not_before: Option<Instant>) {
+    if let Some(not_before) = not_before {
+        sleep_until(not_before).await;
     }
-
-    /// Waits until it is time for a change.
-    pub(super) async fn due(&self, feed: &Feed) {
-        if let Some(not_before) = self.not_before {
-            sleep_until(not_before).await;
-        }
-        feed.wait_for(Life::needs_successor).await;
-    }
+    feed.wait_for(Life::needs_successor).await;
 }
 
 /// A limit applies only to a consumer with acks. An exclusive consumer has to end before its
@@ -95,7 +78,7 @@ impl Owner {
     /// active consumer would lose the queue to another program while its handlers are running.
     pub(super) fn spare_channels(&self) {
         if can_change_prefetch(&self.shared, &self.feed) && !self.facts.single_active {
-            let channels: usize = MAX_SPARE_CHANNELS.min(self.pool.channel_max() / 4);
+            let channels: usize = MAX_SPARE_CHANNELS.min(self.bookmark.pool.channel_max() / 4);
             self.feed
                 .change(|life| life.window.spare_channels = channels);
         }
@@ -123,7 +106,7 @@ impl Owner {
         // Each consumer of a stream gets all messages, so the successor takes over at once. Its
         // unread deliveries could keep the old consumer's cancel-ok from being read.
         if self.feed.is_stream() {
-            return match self.bookmark.resume(&self.pool, Some(old)).await {
+            return match self.bookmark.resume(Some(old)).await {
                 Ok(successor) => Some(Step::Successor(successor)),
                 // The stream is deleted, although the broker's cancel has not arrived.
                 Err(error) if Verdict::of(&error) == Verdict::Gone => {
@@ -163,7 +146,7 @@ impl Owner {
 
     /// Starts the successor of a cancelled consumer, unless it has one.
     pub(super) async fn ensure_successor(&mut self, old: &Source) {
-        if self.changes.successor.is_none() && !self.start_successor(old).await {
+        if self.successor.is_none() && !self.start_successor(old).await {
             self.feed.advance(Trigger::ConsumerEnded);
         }
     }
@@ -175,9 +158,9 @@ impl Owner {
         {
             return Step::Ended(end);
         }
-        match self.changes.successor.take() {
+        match self.successor.take() {
             Some(successor) => Step::Successor(successor),
-            None if self.pool.connection.is_open() => Step::Restart,
+            None if self.connection().is_open() => Step::Restart,
             None => Step::Ended(ConsumerEnd::Cancelled),
         }
     }
@@ -186,12 +169,11 @@ impl Owner {
     /// crosses the cancel counts as failed. Gives up if the queue has too few messages for that.
     async fn cancel_when_full(&self, old: &Source, consumer: &Consumer) {
         self.feed.advance(Trigger::ChangeDue);
-        let held = || self.feed.read(|life| life.window.held_of(old.key));
         loop {
-            let before: u64 = held();
+            let before: u64 = old.ask(Window::held_of);
             let cancel = consumer.cancel_when_unsettled(self.unsettled_when_full(old));
             // Each settlement fetches another delivery, which gets the whole time too.
-            if timeout(ending::REFILL, cancel).await.is_ok() || held() == before {
+            if timeout(ending::REFILL, cancel).await.is_ok() || old.ask(Window::held_of) == before {
                 return;
             }
         }
@@ -203,30 +185,28 @@ impl Owner {
         if self.feed.acks == Acks::Plain {
             return limit(source);
         }
-        let earlier: u64 = self
-            .feed
-            .read(|life| life.window.held_of_others(source.key));
-        earlier as usize + limit(source) + self.changes.successor.as_deref().map_or(0, limit)
+        let earlier: u64 = source.ask(Window::held_of_others);
+        earlier as usize + limit(source) + self.successor.as_deref().map_or(0, limit)
     }
 
     async fn start_successor(&mut self, old: &Source) -> bool {
-        match self.bookmark.resume(&self.pool, Some(old)).await {
-            Ok(successor) => self.changes.successor = Some(successor),
+        match self.bookmark.resume(Some(old)).await {
+            Ok(successor) => self.successor = Some(successor),
             Err(error) => self.postpone_change(&error),
         }
-        self.changes.successor.is_some()
+        self.successor.is_some()
     }
 
     pub(super) fn postpone_change(&mut self, error: &Error) {
         let queue = OneLine(self.feed.queue());
         tracing::warn!(%queue, error = %Chain(error), "the prefetch was not changed yet");
-        self.changes.not_before = Some(Instant::now() + INTERVAL + self.changes.backoff.next());
+        self.next_change = Some(Instant::now() + INTERVAL + self.change_backoff.next());
     }
 
     /// Waits until the application has taken all deliveries of a cancelled consumer. No other change begins before
     /// that, so at most two consumers have unread deliveries.
     async fn until_read(&self, old: &Source) -> Result<(), ConsumerEnd> {
-        let successor = self.changes.successor.as_ref();
+        let successor = self.successor.as_ref();
         let successor_ended = async {
             match successor.and_then(|source| source.consumer.as_ref()) {
                 Some(consumer) => consumer.ended().await,
@@ -237,14 +217,14 @@ impl Owner {
             biased;
             end = successor_ended => Err(end),
             closed = old.channel.closed() => {
-                if successor.is_none() || !self.pool.connection.is_open() {
+                if successor.is_none() || !self.connection().is_open() {
                     return Err(ConsumerEnd::ChannelClosed(closed));
                 }
                 // The successor gets those messages. To end it too would cost them another attempt.
                 self.feed.tell_reader(Interruption::Channel(closed));
                 Ok(())
             }
-            () = old.read_out() => Ok(()),
+            () = self.feed.wait_for(|life| life.current() != Some(old.key)) => Ok(()),
         }
     }
 
@@ -254,8 +234,8 @@ impl Owner {
         // A limit can double only a few times.
         let has_doubled: bool =
             next.is_near_limit && next.consume.prefetch > source.consume.prefetch;
-        self.changes.not_before = (!has_doubled).then(|| Instant::now() + INTERVAL);
-        self.changes.backoff.reset();
+        self.next_change = (!has_doubled).then(|| Instant::now() + INTERVAL);
+        self.change_backoff.reset();
         let old = std::mem::replace(source, next);
         if self.feed.is_stream() {
             let old = old.clone();
@@ -268,7 +248,7 @@ impl Owner {
     /// Ends what is left of changes, after an interruption or a stop.
     pub(super) fn abort_change(&mut self) {
         self.retired = JoinSet::new();
-        if let Some(successor) = self.changes.successor.take() {
+        if let Some(successor) = self.successor.take() {
             ending::end_in_background(&self.shared, successor, self.facts);
         }
     }

@@ -32,8 +32,8 @@ const PROBES: Duration = Duration::from_secs(1);
 /// Starts the successive consumers of a subscription, each where the last one stopped.
 pub(in crate::client::consume) struct Bookmark {
     shared: Arc<ConsumeState>,
-    /// The pool of the current consumer.
-    pool: Arc<Pool>,
+    /// The pool of the last attempt to consume.
+    pub(in crate::client::consume) pool: Arc<Pool>,
     feed: Arc<Feed>,
     track: Track,
     /// The message at which the current consumer was asked to start.
@@ -143,16 +143,14 @@ impl Bookmark {
     /// Starts the next consumer.
     pub(in crate::client::consume) async fn resume(
         &mut self,
-        pool: &Arc<Pool>,
         predecessor: Option<&Source>,
     ) -> Result<Arc<Source>, Error> {
-        self.pool = pool.clone();
         let prefetch: u16 = self.feed.prefetch().limit();
         let consume: Consume = self.feed.consume.clone().prefetch(prefetch);
         let inlet: Inlet = match predecessor {
             _ if self.is_stream() != IsStream::No => self.open_at_position(&consume).await?,
             Some(old) if old.committer.is_some() => {
-                open_beside(&self.shared, pool, consume, old).await?
+                open_beside(&self.shared, &self.pool, consume, old).await?
             }
             Some(_) | None => self.open(&consume).await?,
         };
