@@ -20,11 +20,11 @@ pub(in crate::client::consume) async fn open(
     consume: &Consume,
     acks: Acks,
 ) -> Result<Inlet, Error> {
-    let (channel, committer) = match acks {
-        Acks::InTransactions => Committer::open(pool).await.map(|it| (it.0, Some(it.1)))?,
-        Acks::Plain => (pool.channel().await?, None),
-    };
-    consume_on(shared, pool, consume, channel, committer).await
+    if acks == Acks::InTransactions {
+        let (channel, committer) = Committer::open(pool, &consume.method.queue).await?;
+        return consume_on(shared, pool, consume, channel, Some(committer)).await;
+    }
+    consume_on(shared, pool, consume, pool.channel().await?, None).await
 }
 
 /// Starts a consumer on the channel of another one, as a successor in transaction mode needs.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use amqp_codec::MethodId;
+use amqp_codec::{MethodId, ShortStr};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
@@ -30,21 +30,21 @@ struct Turn {
     channel: PublishChannel<TxChannel>,
     /// Whether a commit has failed or was dropped, and may have sent a part of its transaction.
     needs_rollback: bool,
-    /// `None` before the first commit.
-    gates: Option<Mutex<Gates>>,
+    gates: Mutex<Gates>,
 }
 
 impl Committer {
     /// Opens a channel in transaction mode. Returns the handle for its consumer too.
     pub(in crate::client::consume) async fn open(
         pool: &Arc<Pool>,
+        queue: &ShortStr<'static>,
     ) -> Result<(Channel, Arc<Self>), Error> {
         let publishing: PublishChannel<Channel> = pool.publishing_channel().await?;
         let channel: Channel = publishing.share_with_consumer();
         let turn = Turn {
             channel: publishing.select(Channel::tx_select).await?,
             needs_rollback: false,
-            gates: None,
+            gates: Mutex::new(Gates::of_consumer(queue.clone())),
         };
         let committer = Committer {
             turn: tokio::sync::Mutex::new(turn),
@@ -80,7 +80,7 @@ impl Committer {
         let cleared: Result<(), Error> = turn.clear().await;
         check().map_err(CommitError::NotCommitted)?;
         cleared.map_err(CommitError::not_sent)?;
-        let gates: &Mutex<Gates> = turn.gates.get_or_insert_with(|| precheck.new_gates());
+        let gates: &Mutex<Gates> = &turn.gates;
         precheck.run(client, &self.pool, gates, messages).await?;
         check().map_err(CommitError::NotCommitted)?;
 

@@ -35,8 +35,6 @@ const HEAD_START: Duration = Duration::from_millis(100);
 pub(super) struct Precheck(Mutex<Learned>);
 
 struct Learned {
-    /// The queue of the subscription.
-    queue: ShortStr<'static>,
     exchanges: BTreeMap<ShortStr<'static>, Exchange>,
     /// Whether the broker has refused a message for its size or its properties.
     doubts_messages: bool,
@@ -69,9 +67,8 @@ impl From<CommitError> for Failed {
 }
 
 impl Precheck {
-    pub(super) fn new(queue: ShortStr<'static>) -> Self {
+    pub(super) fn new() -> Self {
         Precheck(Mutex::new(Learned {
-            queue,
             exchanges: BTreeMap::new(),
             doubts_messages: false,
             doubts_topology: false,
@@ -85,11 +82,6 @@ impl Precheck {
         HEAD_START + self.0.lock().backoff.next()
     }
 
-    /// Returns the gates for a new channel of the subscription.
-    pub(super) fn new_gates(&self) -> Mutex<Gates> {
-        Mutex::new(Gates::of_consumer(self.0.lock().queue.clone()))
-    }
-
     /// Checks the results of each delivery of a commit.
     pub(super) async fn run(
         &self,
@@ -99,17 +91,7 @@ impl Precheck {
         results: &[Held],
     ) -> Result<(), Failed> {
         self.find_refusals(pool, &client.topology, results).await?;
-        // This comes last, so that the lengths are fresh.
-        self.find_room(client, pool, gates, results).await
-    }
-
-    async fn find_room(
-        &self,
-        client: &PublishState,
-        pool: &Arc<Pool>,
-        gates: &Mutex<Gates>,
-        results: &[Held],
-    ) -> Result<(), Failed> {
+        // The check for full queues comes last, so that their lengths are fresh.
         let part_of = |held: &Held| {
             let mut part: Part = Part::default();
             for result in held.publications() {

@@ -41,20 +41,18 @@ impl TxSubscription {
         client: Arc<PublishState>,
         consume: Consume,
     ) -> Result<Self, Error> {
-        let method = &consume.method;
-        if method.no_ack {
+        if consume.method.no_ack {
             return Err(Error::other(NEEDS_ACKS));
         }
         if IsStream::declared(&consume, &client.topology) == IsStream::Yes {
             return Err(Error::other(NO_STREAM));
         }
-        let precheck: Arc<Precheck> = Arc::new(Precheck::new(method.queue.clone()));
         let subscription =
             Subscription::start_with(handle, consuming, consume, Acks::InTransactions).await?;
         Ok(TxSubscription {
             subscription,
             client,
-            precheck,
+            precheck: Arc::new(Precheck::new()),
         })
     }
 
