@@ -208,10 +208,9 @@ impl Delivery {
         self.progress(|progress| progress.failure = None);
     }
 
-    /// Records that the handler has failed. `kind` is "error", "panic" or "timeout". The metrics and the process span
-    /// show the failure once the delivery is settled, because a retry in place can still succeed.
-    pub(in crate::client) fn record_failure(&self, kind: &'static str) {
-        let failure = Failure::named(kind);
+    /// Records that the handler has failed. The metrics and the process span show the failure once
+    /// the delivery is settled, because a retry in place can still succeed.
+    pub(in crate::client) fn record_failure(&self, failure: Failure) {
         if self.progress(|progress| progress.fail(failure)) {
             fail_process_span(failure);
         }

@@ -31,7 +31,8 @@ pub(super) struct RequestChannel {
 
 /// The requests that wait for a reply, keyed by correlation id. `None` once the consumer of the
 /// replies has ended.
-type PendingRequests = Mutex<Option<HashMap<ShortStr<'static>, oneshot::Sender<api::Delivery>>>>;
+type PendingRequests = Mutex<Option<HashMap<ShortStr<'static>, ReplySender>>>;
+type ReplySender = oneshot::Sender<api::Delivery>;
 
 impl RequestChannel {
     /// `id` names the reply queue, if the broker needs one.
@@ -142,13 +143,12 @@ impl PendingReply<'_> {
 
 impl Drop for PendingReply<'_> {
     fn drop(&mut self) {
-        let sender = self
-            .waiting
-            .lock()
-            .as_mut()
-            .and_then(|waiting| waiting.remove(self.id));
-        drop(sender);
+        drop(take_request(self.waiting, self.id));
     }
+}
+
+fn take_request(waiting: &PendingRequests, id: &ShortStr<'static>) -> Option<ReplySender> {
+    waiting.lock().as_mut()?.remove(id)
 }
 
 /// Ends the requests that still wait when it is dropped, even if the runtime drops the task.
@@ -162,19 +162,10 @@ impl Drop for Dispatch {
 }
 
 async fn dispatch_replies(mut replies: Consumer, dispatch: Dispatch) {
-    let waiting = &dispatch.0;
     while let Some(Ok(reply)) = replies.next().await {
-        let id = reply
-            .properties()
-            .correlation_id
-            .unwrap_or_default()
-            .into_owned();
-        let sender = waiting
-            .lock()
-            .as_mut()
-            .and_then(|waiting| waiting.remove(&id));
+        let id = reply.properties().correlation_id.unwrap_or_default();
         // If the request has timed out or was cancelled, its reply is dropped.
-        if let Some(sender) = sender {
+        if let Some(sender) = take_request(&dispatch.0, &id.into_owned()) {
             let _ = sender.send(reply);
         }
     }

@@ -5,6 +5,8 @@ use std::error::Error;
 use std::fmt::{self, Display};
 use std::time::Duration;
 
+use crate::client::metrics::snapshot::Failure;
+
 type BoxError = Box<dyn Error + Send + Sync>;
 
 /// An error of a [`Worker`](crate::client::Worker)'s handler that says whether a retry can help.
@@ -54,7 +56,7 @@ impl Display for HandlerError {
 /// A failed call of a handler.
 pub(in crate::client) struct Failed {
     /// For the metrics.
-    pub(super) kind: &'static str,
+    pub(super) kind: Failure,
     pub(in crate::client) text: String,
     pub(in crate::client) with_causes: String,
     pub(super) is_permanent: bool,
@@ -65,7 +67,7 @@ impl Failed {
     pub(super) fn error<E: Display + 'static>(error: &E) -> Self {
         let any: &dyn Any = error;
         Failed {
-            kind: "error",
+            kind: Failure::Error,
             text: error.to_string(),
             with_causes: match any.downcast_ref::<BoxError>() {
                 Some(error) => with_causes(&**error),
@@ -76,14 +78,15 @@ impl Failed {
     }
 
     pub(super) fn panic(text: String) -> Self {
-        Failed::plain("panic", text)
+        Failed::plain(Failure::Panic, text)
     }
 
     pub(super) fn timeout(limit: Duration) -> Self {
-        Failed::plain("timeout", format!("the handler took longer than {limit:?}"))
+        let text: String = format!("the handler took longer than {limit:?}");
+        Failed::plain(Failure::Timeout, text)
     }
 
-    fn plain(kind: &'static str, text: String) -> Self {
+    fn plain(kind: Failure, text: String) -> Self {
         Failed {
             kind,
             with_causes: text.clone(),

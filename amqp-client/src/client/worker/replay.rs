@@ -49,20 +49,20 @@ pub(in crate::client) async fn replay_parked(
         .connections
         .on_connection(Route::SecondConnection, check_write_right)
         .await?;
-    let parked = Consume::new(retry_queues::parked_name(queue));
     let replay = &Replay {
         publisher: publisher.on_second_connection(),
         queue,
+        parked_queue: retry_queues::parked_name(queue),
         may_be_stream: is_stream == IsStream::Unknown,
         progress: Mutex::default(),
     };
+    let parked = &QueueDeclare::new(&replay.parked_queue).passive();
     let reading = (MethodId::BASIC_GET, parked.method()?.queue.clone());
     let facts = shared.topology.facts(&consume.method()?.queue);
     let attempt = |pool: Arc<Pool>| async move {
         let channel = pool.channel().await?;
         if !pool.connection.broker().counts_in_get {
-            let parked = QueueDeclare::new(retry_queues::parked_name(queue)).passive();
-            let count: u32 = channel.queue_declare(parked).await?.message_count;
+            let count: u32 = channel.queue_declare(parked.clone()).await?.message_count;
             replay.progress.lock().total.get_or_insert(count.into());
         }
         let moved = replay.run(&channel, Room::of(facts)).await;
@@ -94,6 +94,7 @@ struct Stopped {
 struct Replay<'q> {
     publisher: Publisher,
     queue: &'q str,
+    parked_queue: String,
     may_be_stream: bool,
     progress: Mutex<Progress>,
 }
@@ -180,15 +181,14 @@ impl Replay<'_> {
 
     /// Takes the messages of one round. The rounds grow from one message, so that an early failure touches few.
     async fn take(&self, channel: &Channel) -> Result<Vec<api::Delivery>, Error> {
-        let (queue, Progress { moved, total }) =
-            (retry_queues::parked_name(self.queue), *self.progress.lock());
+        let Progress { moved, total } = *self.progress.lock();
         let mut most = moved
             .clamp(1, ROUND.0)
             .min(total.unwrap_or(u64::MAX) - moved);
         let (mut taken, mut size) = (Vec::new(), 0);
         while most > 0
             && size < ROUND.1
-            && let Some(got) = channel.get(&queue).await?
+            && let Some(got) = channel.get(&self.parked_queue).await?
         {
             self.progress
                 .lock()
@@ -202,15 +202,12 @@ impl Replay<'_> {
 
     /// Before RabbitMQ 4.3, a quorum queue drops a message that has gone back too often. A copy counts from zero.
     async fn put_back(&self, parked: &api::Delivery) {
-        let (queue, message) = (retry_queues::parked_name(self.queue), Message::from(parked));
-        let is_copied = parked.delivery_count() > 0
-            && (self
-                .publisher
-                .clone()
-                .deadline(PUT_BACK)
-                .publish("", queue, message.without_header(DELIVERY_COUNT))
-                .await)
-                .is_ok();
+        let is_copied: bool = parked.delivery_count() > 0 && {
+            let publisher: Publisher = self.publisher.clone().deadline(PUT_BACK);
+            let copy: Message = Message::from(parked).without_header(DELIVERY_COUNT);
+            let published = publisher.publish("", &self.parked_queue, copy).await;
+            published.is_ok()
+        };
         // If this fails, the end of the channel puts the message back.
         let _ = if is_copied {
             parked.ack()

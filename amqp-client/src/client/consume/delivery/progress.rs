@@ -100,7 +100,7 @@ mod tests {
         let held = Progress::new(Fate::Held { on_drop: None });
         for verdict in [Verdict::Ack, Verdict::Reject] {
             let mut progress = held;
-            assert!(!progress.fail(Failure::named("panic")));
+            assert!(!progress.fail(Failure::Panic));
             let claimed = progress.claim(verdict, false).map(|it| it.failure);
             assert_eq!(claimed, Ok(Some(Failure::Panic)));
             assert!(!progress.fail(Failure::Error));
