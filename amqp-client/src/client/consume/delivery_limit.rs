@@ -14,13 +14,14 @@ use crate::error::OneLine;
 /// The delivery limit of RabbitMQ 4, unless the queue or a policy sets another one.
 const DEFAULT_DELIVERY_LIMIT: u64 = 20;
 
-/// A slower reader gains little from a higher prefetch, and could run into the consumer timeout.
-const QUICK: Duration = Duration::from_millis(200);
+/// A threshold, not a wait. A reader that acks later gains little from a higher prefetch, and could
+/// run into the broker's consumer timeout.
+const QUICK_ACK: Duration = Duration::from_millis(200);
 
 /// Whether the ack of a message speaks for prefetching more of its kind: it has come quickly, and
 /// the message would have survived one more fault.
 pub(super) fn allows_more(held_for: Duration, delivery_count: u64, facts: QueueFacts) -> bool {
-    held_for < QUICK && delivery_count < facts.delivery_limit.unwrap_or(DEFAULT_DELIVERY_LIMIT)
+    held_for < QUICK_ACK && delivery_count < facts.delivery_limit.unwrap_or(DEFAULT_DELIVERY_LIMIT)
 }
 
 /// Whether the unread deliveries of a consumer that has ended call for a lower prefetch.

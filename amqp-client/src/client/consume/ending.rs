@@ -24,13 +24,13 @@ use crate::api::Consumer;
 use crate::client::topology::description::QueueFacts;
 use crate::driver::Unread;
 
-/// How long an ending consumer may keep unread messages from other consumers. Nothing tells when the application will
-/// settle what it holds, and it can still do so afterwards.
-const GRACE: Duration = Duration::from_secs(1);
+/// How long an ending consumer waits for the application, and keeps unread messages from others.
+/// Nothing tells when the application will settle what it holds, and it can still do so afterwards.
+const TIME_TO_SETTLE: Duration = Duration::from_secs(1);
 
 /// How long a queue with a backlog gets to fill the prefetch limit. The broker does not say that it has no more to
 /// send. If the time is too short, the cancel can cross deliveries or change their order.
-pub(super) const REFILL: Duration = Duration::from_millis(500);
+pub(super) const REFILL_TIME: Duration = Duration::from_millis(500);
 
 /// Ends the last consumer of a subscription that has stopped. `facts` are those of its queue.
 pub(super) async fn end(shared: &ConsumeState, feed: &Feed, source: &Source, facts: QueueFacts) {
@@ -43,7 +43,7 @@ pub(super) async fn end(shared: &ConsumeState, feed: &Feed, source: &Source, fac
         if facts.single_active {
             consumer.ended().await;
         } else if was_dropped || consumer.wait_for_unread(1).await.is_ok() {
-            let _ = timeout(GRACE, consumer.ended()).await;
+            let _ = timeout(TIME_TO_SETTLE, consumer.ended()).await;
         }
     };
     if let Some(consumer) = &source.consumer {
@@ -114,8 +114,8 @@ pub(super) async fn wait_for_dropped(shared: &ConsumeState, queue: &ShortStr<'_>
                 .await;
         }
     };
-    // After a timeout, the messages arrive later.
-    let _ = timeout(2 * GRACE, released).await;
+    // The broker's cancel-ok gets as long as the application. After that, the messages come later.
+    let _ = timeout(2 * TIME_TO_SETTLE, released).await;
 }
 
 /// Steps 3 and 4. After a timeout the next step follows, because the broker requeues whatever stays unsettled.
@@ -163,7 +163,7 @@ async fn hands_over_by_closing(source: &Source, consumer: &Consumer, facts: Queu
         && facts.delivery_limit != Some(0)
         && source.needs_acks()
         && matches!(
-            timeout(REFILL, consumer.wait_for_unread(room as usize)).await,
+            timeout(REFILL_TIME, consumer.wait_for_unread(room as usize)).await,
             Ok(Ok(()))
         )
         && consumer.unread().highest_count.unwrap_or(0) == 0

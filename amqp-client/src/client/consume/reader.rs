@@ -18,8 +18,8 @@ use crate::client::event::ClientEvent;
 pub enum Item {
     /// A message.
     Delivery(Delivery),
-    /// The subscription was interrupted, and resumes after this item. The broker redelivers all unsettled messages,
-    /// possibly to other consumers and in a different order.
+    /// The subscription was interrupted, and resumes after this item. The broker redelivers all
+    /// unsettled messages, possibly to other consumers and in a different order.
     Interrupted(Interruption),
 }
 

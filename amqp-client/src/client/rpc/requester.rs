@@ -28,6 +28,9 @@ use crate::outcome::UnknownReason;
 /// See [`RequestFailure::Failed`].
 pub const REQUEST_FAILED: &str = "x-request-failed";
 
+/// The documented default of [`Requester::deadline`].
+const DEFAULT_DEADLINE: Duration = Duration::from_secs(30);
+
 /// Sends requests to the queue of a [`Server`](crate::client::Server), and waits for their replies. Returned by
 /// [`Client::requester`](crate::client::Client::requester).
 ///
@@ -72,7 +75,7 @@ impl Requester {
     pub(in crate::client) fn new(client: Arc<PublishState>) -> Self {
         Requester {
             client,
-            deadline: Duration::from_secs(30),
+            deadline: DEFAULT_DEADLINE,
             exchange: String::new(),
             request_channel: Arc::default(),
         }

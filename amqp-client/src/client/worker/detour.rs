@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
-use super::existing::{self, PATIENCE, Presence};
+use super::existing::{self, Presence, SILENT_QUEUE_WAIT};
 use super::retry_queues::{parked_name, retry_queue};
 use crate::client::consume::delivery::Delivery;
 use crate::client::consume::state::ConsumeState;
@@ -19,8 +19,9 @@ use crate::client::topology::description::Role;
 use crate::declare::QueueDeclare;
 use crate::message::Message;
 
-/// How long a message waits, and how long the parked queue counts as down.
-const ROUND: Duration = Duration::from_secs(30);
+/// How long the parked queue counts as down, and a message waits. The broker does not announce that
+/// the queue's node is back.
+const ASSUMED_OUTAGE: Duration = Duration::from_secs(30);
 
 pub(super) struct Detour {
     queue: String,
@@ -66,7 +67,7 @@ impl Detour {
             FailureReason::Rejected | FailureReason::Unroutable { .. }
                 if self.is_open(client).await =>
             {
-                let message: Message = failure.publication.message.ttl(ROUND);
+                let message: Message = failure.publication.message.ttl(ASSUMED_OUTAGE);
                 publisher.publish("", name(&self.queue), message).await
             }
             // The deadline has passed.
@@ -84,13 +85,13 @@ impl Detour {
     async fn is_open(&self, client: &ConsumeState) -> bool {
         let mut outage = self.outage.lock().await;
         if let Some((found, is_open)) = *outage
-            && found.elapsed() < ROUND
+            && found.elapsed() < ASSUMED_OUTAGE
         {
             return is_open;
         }
         let parked: String = parked_name(&self.queue);
         let answer = existing::check(client, QueueDeclare::new(&parked));
-        if timeout(PATIENCE, answer).await.is_ok() {
+        if timeout(SILENT_QUEUE_WAIT, answer).await.is_ok() {
             return false;
         }
         let detour: String = name(&self.queue);

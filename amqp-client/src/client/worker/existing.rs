@@ -20,7 +20,7 @@ use crate::error::{Chain, Error};
 
 /// How long a queue for failed messages may hold up a worker's other messages. After its node was
 /// killed, RabbitMQ 4.3 does not answer for a minute.
-pub(super) const PATIENCE: Duration = Duration::from_secs(1);
+pub(super) const SILENT_QUEUE_WAIT: Duration = Duration::from_secs(1);
 
 /// What became of a declaration.
 pub(in crate::client) enum Presence {

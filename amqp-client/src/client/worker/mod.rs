@@ -43,6 +43,9 @@ use crate::declare::QueueDeclare;
 use crate::error::{Error, OneLine};
 use crate::proto::Behaviour;
 
+/// The documented default of [`Worker::retries`].
+const DEFAULT_RETRY_DELAY: Duration = Duration::from_secs(30);
+
 /// Handles the messages of a queue. Returned by [`Client::worker`](crate::client::Client::worker).
 ///
 /// A message is acked when its handler succeeds. If the handler fails or panics, the message waits in a retry queue
@@ -222,7 +225,7 @@ impl Worker {
         let consume = handling.consume()?;
         let schedule = schedule.unwrap_or_else(|| Schedule {
             retries: if dead_letters { 0 } else { 5 },
-            delays: vec![Duration::from_secs(30)],
+            delays: vec![DEFAULT_RETRY_DELAY],
         });
         let behaviour = |pool: Arc<Pool>| async move { Ok::<_, Error>(pool.connection.broker()) };
         let reading = (MethodId::BASIC_CONSUME, consume.method.queue.clone());

@@ -24,9 +24,9 @@ use crate::proto;
 /// The most messages that are moved at once, and the size at which no more are taken.
 const ROUND: (u64, usize) = (64, 8 << 20);
 
-/// How long a message that was not replayed may take to be parked anew. It is short, because a whole round may wait for
-/// it in turn, and a requeue remains.
-const PUT_BACK: Duration = Duration::from_secs(2);
+/// How long the broker may take to confirm a message that was not replayed, and is parked anew. It
+/// is short, because a whole round may wait for it in turn, and a requeue remains.
+const PUT_BACK_DEADLINE: Duration = Duration::from_secs(2);
 
 const TO_A_STREAM: &str =
     "parked messages cannot be replayed to a stream: all its readers would get them";
@@ -203,7 +203,7 @@ impl Replay<'_> {
     /// Before RabbitMQ 4.3, a quorum queue drops a message that has gone back too often. A copy counts from zero.
     async fn put_back(&self, parked: &api::Delivery) {
         let is_copied: bool = parked.delivery_count() > 0 && {
-            let publisher: Publisher = self.publisher.clone().deadline(PUT_BACK);
+            let publisher: Publisher = self.publisher.clone().deadline(PUT_BACK_DEADLINE);
             let copy: Message = Message::from(parked).without_header(DELIVERY_COUNT);
             let published = publisher.publish("", &self.parked_queue, copy).await;
             published.is_ok()

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tokio::time::{Instant, timeout};
 
-use super::existing::PATIENCE;
+use super::existing::SILENT_QUEUE_WAIT;
 use super::retries::Failures;
 use super::retry_queues::{Places, Schedule};
 use crate::api::Consume;
@@ -33,7 +33,7 @@ impl Setup {
     ) -> Result<Self, Error> {
         let began: Instant = Instant::now();
         let mut declaring = Box::pin(declare_places(failures.clone(), consume, broker));
-        match timeout(PATIENCE, &mut declaring).await {
+        match timeout(SILENT_QUEUE_WAIT, &mut declaring).await {
             Ok(result) => result.map(|()| Setup::Ended(Ok(()))),
             Err(_) => Ok(Setup::Running {
                 declaring,
@@ -69,7 +69,7 @@ impl Setup {
             && *client.connections.consuming.borrow()
         {
             let is_last: bool = failures.places.as_ref().and_then(Places::retries).is_some();
-            match timeout(PATIENCE, &mut declaring).await {
+            match timeout(SILENT_QUEUE_WAIT, &mut declaring).await {
                 Ok(result) => return result,
                 Err(_) if is_last => break,
                 Err(_) => {}

@@ -19,14 +19,15 @@ use crate::client::topology::description::QueueFacts;
 use crate::declare::QueueType;
 use crate::driver::ConsumerEnd;
 
-/// How often a consumer that stalls its connection looks whether anybody else has begun to wait.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+/// How often a consumer that stalls its connection looks whether another part of the program has
+/// begun to wait. Nothing signals that.
+const STALL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Waits until the consumer holds up others, and a cancel cannot take a message to its limit.
 pub(super) async fn harms_others(source: &Source, consumer: &Consumer, facts: QueueFacts) {
     consumer.stalled().await;
     while !consumer.holds_up_others() {
-        sleep(LOOK_AGAIN).await;
+        sleep(STALL_POLL_INTERVAL).await;
         consumer.stalled().await;
     }
     // A queue delivers the messages that have failed before all others.

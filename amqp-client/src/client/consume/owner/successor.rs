@@ -1,9 +1,10 @@
 //! Carries out a change of a subscription's prefetch limit.
 //!
-//! RabbitMQ applies basic.qos only to consumers that start later, so a successor replaces the consumer. It has a
-//! channel of its own, where it can use the same tag. The client requeues nothing: the application reads the deliveries
-//! of the old consumer first, and the old channel stays open until they are settled. In
-//! transaction mode both share a channel instead, so that one commit can settle deliveries of both.
+//! RabbitMQ applies basic.qos only to consumers that start later, so a successor replaces the
+//! consumer. It has a channel of its own, where it can use the same tag. The client requeues
+//! nothing: the application reads the deliveries of the old consumer first, and the old channel
+//! stays open until they are settled. In transaction mode both share a channel instead, so that one
+//! commit can settle deliveries of both.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -25,8 +26,8 @@ use crate::client::topology::description::QueueFacts;
 use crate::driver::ConsumerEnd;
 use crate::error::{Chain, Closed, Error, Initiator, OneLine};
 
-/// The least time between two changes. Each one leaves a channel behind that takes a moment to close.
-const INTERVAL: Duration = Duration::from_millis(100);
+/// The least time between two changes. Each leaves a channel behind until the broker's close-ok.
+const CHANGE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The most channels that a subscription keeps open for messages that are too large.
 const MAX_SPARE_CHANNELS: usize = 64;
@@ -51,17 +52,19 @@ pub(super) async fn due(feed: &Feed, not_before: Option<Instant>) {
 /// successor begins, and the queue must outlive that.
 pub(in crate::client::consume) fn can_change_prefetch(shared: &ConsumeState, feed: &Feed) -> bool {
     let method = &feed.consume.method;
-    let risks_queue = method.exclusive && may_be_auto_delete(shared.topology.facts(feed.queue()));
+    let risks_queue: bool =
+        method.exclusive && may_be_auto_delete(shared.topology.facts(feed.queue()));
     !method.no_ack && !risks_queue
 }
 
-/// Whether the broker may delete the queue when it has no consumer. No method tells, so only the topology can say no.
+/// Whether the broker may delete the queue when it has no consumer. No method tells, so only the
+/// topology can say no.
 pub(super) fn may_be_auto_delete(facts: QueueFacts) -> bool {
     facts.auto_delete || !facts.is_described
 }
 
-/// Waits until the broker closes a channel on which the application may hold messages of a stream. The stream does not
-/// deliver these again by itself.
+/// Waits until the broker closes a channel on which the application may hold messages of a stream.
+/// The stream does not deliver these again by itself.
 pub(super) async fn lost(retired: &mut JoinSet<Arc<Closed>>) -> Arc<Closed> {
     while let Some(joined) = retired.join_next().await {
         if let Ok(closed) = joined
@@ -97,7 +100,7 @@ impl Owner {
         }
     }
 
-    /// Cancels the consumer and starts its successor. Returns `None` if the consumer goes on for now.
+    /// Cancels the consumer and starts its successor. Returns `None` if it goes on for now.
     pub(super) async fn change_prefetch(
         &mut self,
         old: &Source,
@@ -173,7 +176,9 @@ impl Owner {
             let before: u64 = old.ask(Window::held_of);
             let cancel = consumer.cancel_when_unsettled(self.unsettled_when_full(old));
             // Each settlement fetches another delivery, which gets the whole time too.
-            if timeout(ending::REFILL, cancel).await.is_ok() || old.ask(Window::held_of) == before {
+            if timeout(ending::REFILL_TIME, cancel).await.is_ok()
+                || old.ask(Window::held_of) == before
+            {
                 return;
             }
         }
@@ -200,11 +205,11 @@ impl Owner {
     pub(super) fn postpone_change(&mut self, error: &Error) {
         let queue = OneLine(self.feed.queue());
         tracing::warn!(%queue, error = %Chain(error), "the prefetch was not changed yet");
-        self.next_change = Some(Instant::now() + INTERVAL + self.change_backoff.next());
+        self.next_change = Some(Instant::now() + CHANGE_INTERVAL + self.change_backoff.next());
     }
 
-    /// Waits until the application has taken all deliveries of a cancelled consumer. No other change begins before
-    /// that, so at most two consumers have unread deliveries.
+    /// Waits until the application has taken all deliveries of a cancelled consumer. No other
+    /// change begins before that, so at most two consumers have unread deliveries.
     async fn until_read(&self, old: &Source) -> Result<(), ConsumerEnd> {
         let successor = self.successor.as_ref();
         let successor_ended = async {
@@ -234,7 +239,7 @@ impl Owner {
         // A limit can double only a few times.
         let has_doubled: bool =
             next.is_near_limit && next.consume.prefetch > source.consume.prefetch;
-        self.next_change = (!has_doubled).then(|| Instant::now() + INTERVAL);
+        self.next_change = (!has_doubled).then(|| Instant::now() + CHANGE_INTERVAL);
         self.change_backoff.reset();
         let old = std::mem::replace(source, next);
         if self.feed.is_stream() {

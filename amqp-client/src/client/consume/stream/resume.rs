@@ -26,8 +26,13 @@ use crate::declare::StreamOffset;
 use crate::error::{Error, OneLine};
 use crate::proto::{Behaviour, STREAM_OFFSET};
 
-/// The time between two probes. It only limits their cost: each takes a channel, and a filtered stream is full of gaps.
-const PROBES: Duration = Duration::from_secs(1);
+/// The broker does not announce what retention removes, so the client asks. The interval only
+/// limits the cost: each probe takes a channel, and a filtered stream is full of gaps.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The broker counts an interval back from when the request arrives. If that may have taken longer
+/// than this, the client asks again.
+const ASSUMED_TRANSIT: Duration = Duration::from_secs(1);
 
 /// Starts the successive consumers of a subscription, each where the last one stopped.
 pub(in crate::client::consume) struct Bookmark {
@@ -42,7 +47,8 @@ pub(in crate::client::consume) struct Bookmark {
     origin: Option<Mark>,
     /// Where to start while no message is known.
     start: Start,
-    /// When the subscription began, by both clocks: one stops while the machine sleeps, and the other can be set back.
+    /// When the subscription began, by both clocks: one stops while the machine sleeps, and the
+    /// other can be set back.
     since: (Instant, SystemTime),
     has_resumed: bool,
 }
@@ -132,8 +138,9 @@ impl Bookmark {
         self.track.cursor = Arc::default();
     }
 
-    /// The broker has cancelled the consumer, so the stream may be a new one. A consumer at an offset that it lacks
-    /// would be silent, and without a probe only the start of the stream is sure to skip nothing.
+    /// The broker has cancelled the consumer, so the stream may be a new one. A consumer at an
+    /// offset that it lacks would be silent, and without a probe only the start of the stream is
+    /// sure to skip nothing.
     pub(in crate::client::consume) fn note_cancel(&mut self) {
         if self.is_stream() == IsStream::Unknown && !self.may_probe() {
             self.start_over();
@@ -179,7 +186,7 @@ impl Bookmark {
                 self.open(consume).await
             }
             Start::Before(age) => match self.open_before(&limited, age).await {
-                // The broker knows no intervals. Only the start of the stream is sure to skip nothing.
+                // The broker knows no intervals. Only the stream's start is sure to skip nothing.
                 Err(error)
                     if !self.broker().refuses_offset_without_stream
                         && error.closed().map(|closed| closed.code)
@@ -211,11 +218,10 @@ impl Bookmark {
         }
     }
 
-    /// Starts a consumer at `age` before the subscription began. Asks for an interval, not for a time, because the
-    /// client's clock may be ahead of the broker's.
+    /// Starts a consumer at `age` before the subscription began. Asks for an interval, not for a
+    /// time, because the client's clock may be ahead of the broker's.
     async fn open_before(&self, consume: &Consume, age: Duration) -> Result<Inlet, Error> {
-        // The broker counts back from when the request arrives. If that may have taken longer, the client asks again.
-        let mut transit = Duration::from_secs(1);
+        let mut transit: Duration = ASSUMED_TRANSIT;
         loop {
             let asked = Instant::now();
             let elapsed = (asked - self.since.0).max(self.since.1.elapsed().unwrap_or_default());
@@ -232,7 +238,8 @@ impl Bookmark {
         }
     }
 
-    /// Unless the queue is known to be no stream, waits for the first delivery of a consumer and checks it.
+    /// Unless the queue is known to be no stream, waits for the first delivery of a consumer and
+    /// checks it.
     pub(in crate::client::consume) async fn check(
         &mut self,
         consumer: &Consumer,
@@ -272,14 +279,14 @@ impl Bookmark {
         Ok(())
     }
 
-    /// Returns only if the stream is another one. A consumer at an offset beyond the end gets no error, and the stream
-    /// may be a new one, or a replica that lags.
+    /// Returns only if the stream is another one. A consumer at an offset beyond the end gets no
+    /// error, and the stream may be a new one, or a replica that lags.
     async fn explain_silence(&mut self) -> Replaced {
         while let Start::At(StreamOffset::Offset(offset)) = self.offset()
             && self.may_probe()
         {
             let Some(oldest) = self.oldest().await else {
-                sleep(PROBES).await;
+                sleep(PROBE_INTERVAL).await;
                 continue;
             };
             if self.contradicts_origin(oldest) {
@@ -299,7 +306,8 @@ impl Bookmark {
         message.offset <= self.broker().first_offset
     }
 
-    /// Only the first offset is compared, because each replica applies the retention at its own time.
+    /// Only the first offset is compared, because each replica applies the retention at its own
+    /// time.
     fn contradicts_origin(&mut self, oldest: Mark) -> bool {
         *self.origin.get_or_insert(oldest) != oldest && self.is_origin(oldest)
     }
@@ -326,11 +334,11 @@ impl Bookmark {
         }
     }
 
-    /// Reports the messages that retention removes before the running consumer comes to them. Also repeats the first
-    /// probe until it has an answer.
+    /// Reports the messages that retention removes before the running consumer comes to them. Also
+    /// repeats the first probe until it has an answer.
     pub(in crate::client::consume) async fn watch(&mut self) -> Infallible {
         while self.may_probe() {
-            sleep(PROBES).await;
+            sleep(PROBE_INTERVAL).await;
             if self.origin.is_some() && self.track.position.lock().gaps.is_none() {
                 continue;
             }

@@ -28,8 +28,9 @@ use crate::message::{Message, Publication};
 /// The number of exchanges that a subscription remembers.
 const MAX_EXCHANGES: usize = 1024;
 
-/// The least time for which the other deliveries go ahead without a refused one.
-const HEAD_START: Duration = Duration::from_millis(100);
+/// The least time for which the other deliveries go ahead without one whose result the broker has
+/// refused, and would probably refuse again.
+const REFUSED_RESULT_DELAY: Duration = Duration::from_millis(100);
 
 /// What a subscription has learned about its results, on all its channels.
 pub(super) struct Precheck(Mutex<Learned>);
@@ -79,7 +80,7 @@ impl Precheck {
 
     /// How long a delivery waits whose result was refused.
     pub(super) fn delay(&self) -> Duration {
-        HEAD_START + self.0.lock().backoff.next()
+        REFUSED_RESULT_DELAY + self.0.lock().backoff.next()
     }
 
     /// Checks the results of each delivery of a commit.
