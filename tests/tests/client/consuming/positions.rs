@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use amqp_client::client::{Client, ClientEvent, Settled, Subscription};
 use amqp_client::codec::{Method, ReplyCode, Value, basic};
-use amqp_client::{Consume, StreamOffset, table};
+use amqp_client::{Consume, QueueDeclare, QueueType, StreamOffset, Topology, table};
 use amqp_tests::Peer;
 use amqp_tests::peer::Greeting;
 use amqp_tests::wire::Event;
@@ -48,18 +48,23 @@ impl Server {
     }
 
     async fn start_as(greeting: Greeting, consume: Consume) -> (Server, Client, Subscription) {
+        let (mut server, client) = Server::connect(greeting).await;
+        let (subscription, _) = tokio::join!(client.consume(consume.tag(TAG)), server.accept());
+        (server, client, subscription.unwrap())
+    }
+
+    async fn connect(greeting: Greeting) -> (Server, Client) {
         let (options, mut servers) = scripted();
         let events = options.events();
         let (client, peer) = tokio::join!(connect(options), servers.accept_as(greeting));
-        let mut server = Server {
+        let server = Server {
             peer,
             servers,
             events,
             channel: 0,
             deliveries: 0,
         };
-        let (subscription, _) = tokio::join!(client.consume(consume.tag(TAG)), server.accept());
-        (server, client, subscription.unwrap())
+        (server, client)
     }
 
     /// Answers all that comes before the next basic.consume. `None` after a minute of silence.
@@ -172,6 +177,23 @@ async fn a_probe_without_an_answer_does_not_make_a_stream() {
     assert_eq!(ack(&mut subscription, 19).await, Vec::from_iter(0..19));
     assert_eq!(next(&mut subscription).await.requeue(), Settled::Sent);
     assert_eq!(server.reports(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_declared_type_outranks_the_header() {
+    for kind in [QueueType::Classic, QueueType::Quorum] {
+        let (mut server, client) = Server::connect(rabbitmq()).await;
+        let queue = QueueDeclare::new("q").durable().queue_type(kind);
+        let consume = async {
+            client.declare(Topology::new().queue(queue)).await.unwrap();
+            client.consume(Consume::new("q").tag(TAG)).await.unwrap()
+        };
+        let (mut subscription, _) = tokio::join!(consume, server.accept());
+        server.deliver(7, 0).await;
+        assert_eq!(next(&mut subscription).await.requeue(), Settled::Sent);
+        server.reconnect().await;
+        assert_eq!(server.accept().await, None, "it resumes at an offset");
+    }
 }
 
 #[tokio::test(start_paused = true)]
