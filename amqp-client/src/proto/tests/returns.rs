@@ -344,6 +344,18 @@ fn many_acked_publishes_wait_for_returns_at_once() {
     assert_eq!(session.outcomes(), all);
 }
 
+#[test]
+fn the_confirm_timeout_spares_a_publish_that_only_waits_for_returns() {
+    let options = ConfirmOptions::default().timeout(seconds(1));
+    let (mut session, id) = session_with(options.wait_for_returns(seconds(2)));
+    publish_all(&mut session, id, &[mandatory("a"), mandatory("b")]);
+    session.feed(wire().ack(1, 1, false));
+    session.advance(seconds(1));
+    assert_eq!(session.outcomes(), [(2, "unknown")]);
+    session.advance(seconds(1));
+    assert_eq!(session.outcomes(), [(1, "acked")]);
+}
+
 /// The RobustMQ broker sends the ack before the return.
 #[test]
 fn an_acked_publish_may_wait_for_its_return() {
