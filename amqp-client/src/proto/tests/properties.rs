@@ -139,6 +139,8 @@ proptest! {
     #[test]
     fn each_publish_has_one_outcome(
         steps in steps(),
+        max_in_flight in 2..=20usize,
+        max_bytes in 4..=100usize,
         sizes in prop::collection::vec(1..50usize, 1..8),
     ) {
         let mut sizes = sizes.into_iter().cycle();
@@ -146,8 +148,8 @@ proptest! {
         let options = || {
             ConfirmOptions::default()
                 .timeout(seconds(TIMEOUT))
-                .max_in_flight(20)
-                .max_bytes(200)
+                .max_in_flight(max_in_flight)
+                .max_bytes(max_bytes)
         };
         let mut id = session.confirm_channel(options());
         let mut model = Model::default();
@@ -167,7 +169,7 @@ proptest! {
                     let publication = publication(message);
                     let in_flight = session.status(id).in_flight;
                     let bytes = model.open_bytes() + publication.message.body().len();
-                    let has_room = in_flight < 20 && bytes <= 200;
+                    let has_room = in_flight < max_in_flight && (bytes <= max_bytes || model.open_bytes() == 0);
                     match session.try_publish(id, publication.clone()) {
                         Ok(publish_number) => {
                             prop_assert!(has_room);
@@ -179,8 +181,8 @@ proptest! {
                         }
                         Err(error) => {
                             let has_timed_out = |tag| model.sent[tag].settled;
-                            let expected = match in_flight >= 20 && model.unconfirmed.iter().all(has_timed_out) {
-                                true => NotSent::Unconfirmed { timed_out: 20 },
+                            let expected = match in_flight >= max_in_flight && model.unconfirmed.iter().all(has_timed_out) {
+                                true => NotSent::Unconfirmed { timed_out: max_in_flight },
                                 false => NotSent::Full,
                             };
                             prop_assert_eq!(error, expected);
