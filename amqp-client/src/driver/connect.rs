@@ -25,6 +25,7 @@ use amqp_codec::ReplyCode;
 static NEXT_CONNECTION_ID: AtomicU64 = AtomicU64::new(1);
 
 /// Each connection attempt gets at least this much time, unless the connect deadline comes sooner.
+/// With many addresses, an equal share could be too short for the handshake of a healthy broker.
 const MIN_SHARE: Duration = Duration::from_secs(1);
 
 /// Tries the addresses in order until a connection is open, within the connect deadline.

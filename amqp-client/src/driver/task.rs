@@ -34,8 +34,10 @@ const ROUNDS_PER_TURN: usize = 4;
 /// The task yields once it has read this many bytes. The limit is small, so that deliveries are still in the CPU cache
 /// when consumers receive them. A small limit also keeps the heap from growing and shrinking in every turn.
 const READ_BYTES_PER_TURN: usize = 64 * 1024;
-/// How long shutting down the stream may take. After the connection has ended, its last frames are written and the
-/// stream is closed within this time. After a failed write, the peer's last frames are read within this time.
+/// How long shutting down the stream may take. After the connection has ended, its last frames are
+/// written and the stream is closed within this time, even if a blocked broker does not read.
+/// After a failed write, the task reads for this long, because a broker may have sent its reason
+/// in connection.close before it closed the socket.
 const LINGER: Duration = Duration::from_secs(1);
 /// After a deadline has passed, at most this many bytes are read before the timeout is handled. The limit is larger
 /// than a socket's receive buffer, so the task reads all input that arrived in time.

@@ -11,7 +11,7 @@ use super::after;
 
 /// Enough for a prefetch of 100 messages of 128 KiB, or of 10 of 1 MiB.
 const MAX_BYTES: usize = 16 << 20;
-/// An idle buffer is freed after one or two of these periods.
+/// An idle buffer is freed after one or two of these periods. No call waits for that.
 const PERIOD: Duration = Duration::from_secs(1);
 
 pub(super) struct Buffers {

@@ -20,7 +20,8 @@ use super::verifier::{Trust, Verifier, verify_own_name};
 use super::{CertificateRequest, Connector, Name};
 use crate::config::{self, Pem, Tls, TlsConfigError, TlsVersion, Verify};
 
-/// How long the platform's root certificates are cached before they are read again.
+/// How long the platform's root certificates are cached before they are read again, so that a
+/// running program sees changes to them. No call waits for this time.
 const ROOTS_MAX_AGE: Duration = Duration::from_secs(60);
 
 pub(super) fn connector(tls: &Tls, hosts: &[String]) -> Result<Connector, TlsConfigError> {
