@@ -7,7 +7,7 @@ use crate::error::{Closed, Error, ErrorKind, Initiator, Operation};
 
 /// What an error says about the next attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum ErrorClass {
     /// The queue or exchange does not exist.
     Gone,
     /// The same call may work later.
@@ -20,25 +20,25 @@ pub(super) enum Verdict {
     Refused,
 }
 
-impl Verdict {
-    pub(super) fn of_close(closed: &Closed) -> Verdict {
+impl ErrorClass {
+    pub(super) fn of_close(closed: &Closed) -> ErrorClass {
         if closed.initiator != Initiator::Server {
-            return Verdict::Unavailable;
+            return ErrorClass::Unavailable;
         }
         match closed.reason {
-            Reason::NoQueue | Reason::NoExchange => Verdict::Gone,
+            Reason::NoQueue | Reason::NoExchange => ErrorClass::Gone,
             Reason::QueueDown
             | Reason::QueueBypassed
             | Reason::LowOnDisk
-            | Reason::ChannelLimit(_) => Verdict::Unavailable,
-            Reason::InExclusiveUse => Verdict::Locked,
+            | Reason::ChannelLimit(_) => ErrorClass::Unavailable,
+            Reason::InExclusiveUse => ErrorClass::Locked,
             Reason::Denied { cause, .. } => match cause {
-                Denial::NoPermission => Verdict::Refused,
+                Denial::NoPermission => ErrorClass::Refused,
                 // Before 4.3, a connection outlives its token.
-                Denial::TokenExpired => Verdict::Expired,
-                Denial::BackendFailed => Verdict::Unavailable,
+                Denial::TokenExpired => ErrorClass::Expired,
+                Denial::BackendFailed => ErrorClass::Unavailable,
                 // The next attempt knows more, because the client sends a probe meanwhile.
-                Denial::Unknown => Verdict::Unavailable,
+                Denial::Unknown => ErrorClass::Unavailable,
             },
             Reason::ArgumentDiffers(_)
             | Reason::NoStream
@@ -46,15 +46,15 @@ impl Verdict {
             | Reason::FeatureDisabled
             | Reason::TooManyConnections
             | Reason::EmptyVirtualHost
-            | Reason::InvisibleInName(_) => Verdict::Refused,
-            Reason::Other => Verdict::of_code(closed.code),
+            | Reason::InvisibleInName(_) => ErrorClass::Refused,
+            Reason::Other => ErrorClass::of_code(closed.code),
         }
     }
 
-    fn of_code(code: ReplyCode) -> Verdict {
+    fn of_code(code: ReplyCode) -> ErrorClass {
         match code {
-            ReplyCode::NOT_FOUND => Verdict::Gone,
-            ReplyCode::RESOURCE_LOCKED => Verdict::Locked,
+            ReplyCode::NOT_FOUND => ErrorClass::Gone,
+            ReplyCode::RESOURCE_LOCKED => ErrorClass::Locked,
             // These codes say that the call is at fault, whatever the broker.
             ReplyCode::PRECONDITION_FAILED
             | ReplyCode::COMMAND_INVALID
@@ -62,17 +62,17 @@ impl Verdict {
             | ReplyCode::CONTENT_TOO_LARGE
             | ReplyCode::FRAME_ERROR
             | ReplyCode::SYNTAX_ERROR
-            | ReplyCode::NOT_ALLOWED => Verdict::Refused,
-            _ => Verdict::Unavailable,
+            | ReplyCode::NOT_ALLOWED => ErrorClass::Refused,
+            _ => ErrorClass::Unavailable,
         }
     }
 
-    pub(super) fn of(error: &Error) -> Verdict {
+    pub(super) fn of(error: &Error) -> ErrorClass {
         match error.closed() {
-            Some(closed) => Verdict::of_close(closed),
-            None if error.kind() == ErrorKind::Timeout => Verdict::Unavailable,
+            Some(closed) => ErrorClass::of_close(closed),
+            None if error.kind() == ErrorKind::Timeout => ErrorClass::Unavailable,
             // The client has refused the call itself.
-            None => Verdict::Refused,
+            None => ErrorClass::Refused,
         }
     }
 }
@@ -141,7 +141,7 @@ pub(super) fn bypasses_queue(closed: &Closed) -> bool {
     closed.reason == Reason::QueueBypassed
 }
 
-/// Whether a [`Verdict::Gone`] can be about a queue, and whether it can be about an exchange.
+/// Whether a [`ErrorClass::Gone`] can be about a queue, and whether it can be about an exchange.
 pub(super) fn gone_kinds(closed: &Closed) -> (bool, bool) {
     (
         closed.reason != Reason::NoExchange,
@@ -167,7 +167,7 @@ pub(super) fn missed_exchanges(
 
 #[cfg(test)]
 mod tests {
-    use super::Verdict::{Expired, Gone, Locked, Refused, Unavailable};
+    use super::ErrorClass::{Expired, Gone, Locked, Refused, Unavailable};
     use super::*;
 
     fn closed(code: u16, text: &str, method: MethodId) -> Closed {
@@ -215,11 +215,11 @@ mod tests {
             .iter()
             .flat_map(|it| (0..it.1.len()).map(|at| &it.1[at..]));
         for name in tails.chain(["q", "заказ"]) {
-            for (code, text, verdict) in errors {
+            for (code, text, class) in errors {
                 let text = text.replace("'q'", &format!("'{name}'"));
                 let closed = closed(code, &text[..text.len().min(255)], MethodId::QUEUE_DECLARE);
                 assert!(
-                    text.len() > 255 || Verdict::of_close(&closed) == verdict,
+                    text.len() > 255 || ErrorClass::of_close(&closed) == class,
                     "{text}"
                 );
             }

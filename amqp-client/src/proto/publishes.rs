@@ -23,7 +23,6 @@ use std::time::Instant;
 
 use self::by_id::ById;
 pub(crate) use self::life::ConfirmKind;
-pub(crate) use self::life::ConfirmKind as Verdict;
 use self::life::{Hold, Open, OpenState, PublishEvent};
 use self::outcomes::Outcomes;
 pub use self::outcomes::PublishData;

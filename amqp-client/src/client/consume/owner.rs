@@ -23,7 +23,7 @@ use super::stream::Bookmark;
 use super::window::Window;
 use crate::api::Connection;
 use crate::client::backoff::{Backoff, pause};
-use crate::client::broker_errors::{Verdict, is_down_or_silent};
+use crate::client::broker_errors::{ErrorClass, is_down_or_silent};
 use crate::client::event::ClientEvent;
 use crate::client::session::connections::Route;
 use crate::client::session::links::Session;
@@ -314,7 +314,7 @@ impl Owner {
                 return Err(error);
             }
             // A queue that vanishes as soon as it is declared must not cause a loop without delays.
-            if Verdict::of(&error) == Verdict::Gone && !was_declared {
+            if ErrorClass::of(&error) == ErrorClass::Gone && !was_declared {
                 shared.topology.check(&key);
             } else if let Some(name) = name
                 && is_down_or_silent(&error)
@@ -356,7 +356,7 @@ impl Owner {
     fn is_refusal(&self, error: &Error, session: &Session) -> bool {
         let is_on_spare = !Arc::ptr_eq(&self.bookmark.pool, &session.main);
         match error.kind() {
-            ErrorKind::ChannelClosed => Verdict::of(error) != Verdict::Expired,
+            ErrorKind::ChannelClosed => ErrorClass::of(error) != ErrorClass::Expired,
             // A server-named queue is not restored.
             ErrorKind::Other => true,
             ErrorKind::ConnectionClosed => {

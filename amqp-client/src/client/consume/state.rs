@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::feeds::Feeds;
-use crate::client::broker_errors::{Verdict, may_have_caused};
+use crate::client::broker_errors::{ErrorClass, may_have_caused};
 use crate::client::event::ClientEvent;
 use crate::client::ids::Ids;
 use crate::client::metrics::recorder::Recorder;
@@ -55,7 +55,8 @@ impl ConsumeState {
             act(pool).await.map_err(failed)
         };
         match self.connections.on_connection(route, attempt).await {
-            Err(error) if Verdict::of(&error) == Verdict::Gone && self.topology.check(&queue) => {}
+            Err(error)
+                if ErrorClass::of(&error) == ErrorClass::Gone && self.topology.check(&queue) => {}
             done => return done,
         }
         let _ = timeout(self.options.call_deadline(), self.topology.healed(&queue)).await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use metrics::{Counter, Gauge, Histogram, Unit};
 use parking_lot::Mutex;
 
-use super::snapshot::{Ending, Failure, Metrics};
+use super::snapshot::{Failure, Metrics, PublishEnding};
 
 /// The handles of the metrics that a client exports. Counters and gauges are reported as increments, so that the
 /// installed recorder holds the sum over all clients.
@@ -21,7 +21,7 @@ pub(in crate::client) struct Facade {
 
 /// The metrics of the failed publishes that share an `error.type` label.
 struct FailedPublishes {
-    ending: Ending,
+    ending: PublishEnding,
     /// `None` if the message has not left the client. The conventions forbid to count it as sent.
     sent: Option<Counter>,
     duration: Histogram,
@@ -103,14 +103,14 @@ const GAUGES: [MetricDefinition<f64>; 4] = [
 ];
 
 /// The ways in which a publish can fail, each with its `error.type` label.
-const FAILURES: [(Ending, &str); 7] = [
-    (Ending::Unroutable, "unroutable"),
-    (Ending::Rejected, "rejected"),
-    (Ending::Unknown, "unknown"),
-    (Ending::NotSent, "not_sent"),
-    (Ending::Invalid, "invalid"),
-    (Ending::Refused, "invalid"),
-    (Ending::Abandoned, "abandoned"),
+const FAILURES: [(PublishEnding, &str); 7] = [
+    (PublishEnding::Unroutable, "unroutable"),
+    (PublishEnding::Rejected, "rejected"),
+    (PublishEnding::Unknown, "unknown"),
+    (PublishEnding::NotSent, "not_sent"),
+    (PublishEnding::Invalid, "invalid"),
+    (PublishEnding::Refused, "invalid"),
+    (PublishEnding::Abandoned, "abandoned"),
 ];
 
 impl Facade {
@@ -145,7 +145,7 @@ impl Facade {
         ];
         let failures = FAILURES.map(|(ending, name)| {
             let error = ("error.type", name);
-            let was_sent = !matches!(ending, Ending::NotSent | Ending::Invalid);
+            let was_sent = !matches!(ending, PublishEnding::NotSent | PublishEnding::Invalid);
             FailedPublishes {
                 ending,
                 sent: was_sent.then(|| metrics::counter!(SENT, &[system, publish, error])),
@@ -194,8 +194,8 @@ impl Facade {
     }
 
     /// Reports the time until a publish was confirmed or failed. Publishes in a mode without confirms are not timed.
-    pub(in crate::client) fn record_publish(&self, ending: Ending, time: Duration) {
-        if ending == Ending::Confirmed {
+    pub(in crate::client) fn record_publish(&self, ending: PublishEnding, time: Duration) {
+        if ending == PublishEnding::Confirmed {
             return self.latency.record(time);
         }
         let failure = self.failures.iter().find(|it| it.ending == ending);

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 #[cfg(feature = "metrics")]
 use super::facade::Facade;
-use super::snapshot::{Ending, Failure, Metrics};
+use super::snapshot::{Failure, Metrics, PublishEnding};
 
 pub(in crate::client) struct Recorder {
     state: Mutex<State>,
@@ -277,7 +277,7 @@ impl Publishing<'_> {
 
     /// Records how the publish ended, and returns the time since the publish began. Later calls record nothing.
     #[inline]
-    pub(in crate::client) fn end(&mut self, ending: Ending) -> Duration {
+    pub(in crate::client) fn end(&mut self, ending: PublishEnding) -> Duration {
         let time = self.began.elapsed();
         if std::mem::replace(&mut self.has_ended, true) {
             return time;
@@ -285,7 +285,7 @@ impl Publishing<'_> {
         let mut state = self.recorder.state.lock();
         state.remove_in_flight(self.bucket, self.bytes);
         *state.metrics.published.of(ending) += 1;
-        if ending == Ending::Confirmed {
+        if ending == PublishEnding::Confirmed {
             state.record_confirm(self.began, time);
         }
         drop(state);

@@ -70,7 +70,7 @@ pub struct Outcomes {
 
 /// How a publish ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::client) enum Ending {
+pub(in crate::client) enum PublishEnding {
     Confirmed,
     Sent,
     Unroutable,
@@ -96,6 +96,7 @@ pub(in crate::client) enum Failure {
 }
 
 impl Failure {
+    #[cfg(feature = "metrics")]
     pub(super) const ALL: [Failure; 6] = [
         Failure::Error,
         Failure::Panic,
@@ -104,11 +105,6 @@ impl Failure {
         Failure::Requeued,
         Failure::Abandoned,
     ];
-
-    pub(in crate::client) fn named(name: &str) -> Self {
-        let known = Failure::ALL.into_iter().find(|it| it.name() == name);
-        known.unwrap_or(Failure::Error)
-    }
 
     /// The value of `error.type`.
     pub(in crate::client) fn name(self) -> &'static str {
@@ -131,16 +127,16 @@ impl Outcomes {
     }
 
     #[inline]
-    pub(in crate::client) fn of(&mut self, ending: Ending) -> &mut u64 {
+    pub(in crate::client) fn of(&mut self, ending: PublishEnding) -> &mut u64 {
         match ending {
-            Ending::Confirmed => &mut self.confirmed,
-            Ending::Sent => &mut self.sent,
-            Ending::Unroutable => &mut self.unroutable,
-            Ending::Rejected => &mut self.rejected,
-            Ending::Unknown => &mut self.unknown,
-            Ending::NotSent => &mut self.not_sent,
-            Ending::Invalid | Ending::Refused => &mut self.invalid,
-            Ending::Abandoned => &mut self.abandoned,
+            PublishEnding::Confirmed => &mut self.confirmed,
+            PublishEnding::Sent => &mut self.sent,
+            PublishEnding::Unroutable => &mut self.unroutable,
+            PublishEnding::Rejected => &mut self.rejected,
+            PublishEnding::Unknown => &mut self.unknown,
+            PublishEnding::NotSent => &mut self.not_sent,
+            PublishEnding::Invalid | PublishEnding::Refused => &mut self.invalid,
+            PublishEnding::Abandoned => &mut self.abandoned,
         }
     }
 }

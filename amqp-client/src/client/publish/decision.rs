@@ -23,7 +23,7 @@ mod tests;
 use amqp_codec::{MethodId, ReplyCode};
 
 use super::failure::{FailureReason, NotSentReason};
-use crate::client::broker_errors::{Verdict, is_low_on_disk, may_have_caused};
+use crate::client::broker_errors::{ErrorClass, is_low_on_disk, may_have_caused};
 use crate::error::{Closed, UsageError};
 use crate::outcome::UnknownReason;
 
@@ -208,11 +208,11 @@ impl History {
         let reason: FailureReason = match failure {
             FailureReason::NotSent(_) | FailureReason::Unroutable { .. } => return failure,
             FailureReason::Unknown(UnknownReason::Refused(closed)) => {
-                match Verdict::of_close(&closed) {
+                match ErrorClass::of_close(&closed) {
                     _ if is_low_on_disk(&closed) => {
                         return FailureReason::NotSent(NotSentReason::Blocked);
                     }
-                    Verdict::Gone | Verdict::Locked | Verdict::Refused => {
+                    ErrorClass::Gone | ErrorClass::Locked | ErrorClass::Refused => {
                         // The message itself is invalid, so no earlier attempt can have succeeded.
                         if closed.code == ReplyCode::PRECONDITION_FAILED {
                             self.unknown = None;
@@ -221,10 +221,10 @@ impl History {
                     }
                     // Only the cause of this refusal is in doubt, and the next attempt will tell
                     // it.
-                    Verdict::Unavailable | Verdict::Expired if closed.may_hide_expiry() => {
+                    ErrorClass::Unavailable | ErrorClass::Expired if closed.may_hide_expiry() => {
                         FailureReason::Unknown(UnknownReason::ChannelClosed(closed))
                     }
-                    Verdict::Unavailable | Verdict::Expired => {
+                    ErrorClass::Unavailable | ErrorClass::Expired => {
                         self.record_unknown(UnknownReason::ChannelClosed(closed))
                     }
                 }
@@ -300,7 +300,7 @@ pub(super) fn is_left_in_doubt(reason: &FailureReason, neighbours: Neighbours) -
 
 fn lacks_exchange(reason: &FailureReason) -> bool {
     matches!(reason, FailureReason::Invalid(UsageError::ChannelClosed(closed))
-        if Verdict::of_close(closed) == Verdict::Gone)
+        if ErrorClass::of_close(closed) == ErrorClass::Gone)
 }
 
 /// Returns what the message has to be kept away from, if it may be the cause of a close.
@@ -318,7 +318,7 @@ fn closed_by_a_message(reason: &FailureReason, policy: &Policy) -> Option<Scope>
     // An expired secret or a full disk fails all messages alike.
     let is_for_one: bool = closed.is_about_a_publish()
         && !is_low_on_disk(closed)
-        && Verdict::of_close(closed) != Verdict::Expired;
+        && ErrorClass::of_close(closed) != ErrorClass::Expired;
     // An invalid message is the cause, so there is nothing to search for.
     let is_unclear: bool = matches!(reason, FailureReason::Unknown(_));
     (is_for_one && is_unclear).then_some(Scope::Channel)

@@ -7,7 +7,7 @@ use tracing::Level;
 
 use super::failure::{FailureReason, PublishFailure, Published};
 use crate::client::metrics::recorder::{Publishing, Recorder};
-use crate::client::metrics::snapshot::Ending;
+use crate::client::metrics::snapshot::PublishEnding;
 use crate::error::{Chain, OneLine, UsageError};
 use crate::message::Publication;
 
@@ -62,7 +62,7 @@ impl<'c> PublishRecord<'c> {
     /// Counts and logs the publish as confirmed. Returns the time since the publish started.
     #[inline]
     pub(in crate::client) fn confirmed(&mut self) -> Duration {
-        let latency = self.metrics_guard.end(Ending::Confirmed);
+        let latency = self.metrics_guard.end(PublishEnding::Confirmed);
         self.log_copy(latency, "confirmed");
         latency
     }
@@ -77,7 +77,7 @@ impl<'c> PublishRecord<'c> {
             self.failed(&reason, &publication);
             return Err(PublishFailure::new(reason, publication));
         }
-        let time: Duration = self.metrics_guard.end(Ending::Sent);
+        let time: Duration = self.metrics_guard.end(PublishEnding::Sent);
         self.log_copy(time, "sent");
         Ok(())
     }
@@ -103,21 +103,21 @@ impl Drop for PublishRecord<'_> {
     #[inline]
     fn drop(&mut self) {
         if !self.metrics_guard.has_ended() {
-            let time = self.metrics_guard.end(Ending::Abandoned);
+            let time = self.metrics_guard.end(PublishEnding::Abandoned);
             self.log_copy(time, "abandoned");
         }
     }
 }
 
-impl From<&FailureReason> for Ending {
+impl From<&FailureReason> for PublishEnding {
     fn from(reason: &FailureReason) -> Self {
         match reason {
-            FailureReason::Unroutable { .. } => Ending::Unroutable,
-            FailureReason::Rejected => Ending::Rejected,
-            FailureReason::Unknown(_) => Ending::Unknown,
-            FailureReason::NotSent(_) => Ending::NotSent,
-            FailureReason::Invalid(UsageError::ChannelClosed(_)) => Ending::Refused,
-            FailureReason::Invalid(_) => Ending::Invalid,
+            FailureReason::Unroutable { .. } => PublishEnding::Unroutable,
+            FailureReason::Rejected => PublishEnding::Rejected,
+            FailureReason::Unknown(_) => PublishEnding::Unknown,
+            FailureReason::NotSent(_) => PublishEnding::NotSent,
+            FailureReason::Invalid(UsageError::ChannelClosed(_)) => PublishEnding::Refused,
+            FailureReason::Invalid(_) => PublishEnding::Invalid,
         }
     }
 }

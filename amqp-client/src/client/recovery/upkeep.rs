@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::disk_probe::watch_disk;
-use crate::client::broker_errors::{Verdict, missed_exchanges};
+use crate::client::broker_errors::{ErrorClass, missed_exchanges};
 use crate::client::event::ClientEvent;
 use crate::client::expiry::SHORT_QUEUE;
 use crate::client::parts::Parts;
@@ -127,7 +127,7 @@ async fn probe_secret(pool: &Pool) {
     if let Ok(channel) = pool.channel().await
         && let Err(error) = channel.get(SHORT_QUEUE).await
         && let Some(closed) = error.closed()
-        && Verdict::of_close(closed) == Verdict::Expired
+        && ErrorClass::of_close(closed) == ErrorClass::Expired
     {
         close_as_expired(pool, closed).await;
     }

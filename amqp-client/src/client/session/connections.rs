@@ -17,7 +17,7 @@ use super::quarantine::{Quarantine, Reading, Suspect};
 use super::watched::Watched;
 use crate::api::Connection;
 use crate::client::backoff::{Backoff, pause};
-use crate::client::broker_errors::Verdict;
+use crate::client::broker_errors::ErrorClass;
 use crate::client::event::{ClientEvent, State};
 use crate::client::options::ClientOptions;
 use crate::driver::discards::Discards;
@@ -351,14 +351,14 @@ impl Connections {
             };
             let is_lost = !pool.connection.is_open();
             let culprit = suspect.filter(|_| is_lost && may_be_cause);
-            let delay = match Verdict::of(&error) {
+            let delay = match ErrorClass::of(&error) {
                 _ if is_lost && culprit.is_none() => quick.next(),
-                Verdict::Unavailable | Verdict::Expired => {
+                ErrorClass::Unavailable | ErrorClass::Expired => {
                     culprit.map_or_else(|| quick.next(), |it| self.quarantine.delay(&it))
                 }
                 // The spare connection cannot read the client's own exclusive queue. Its answer ends the suspicion.
-                Verdict::Locked if is_suspect => quick.next(),
-                Verdict::Gone | Verdict::Locked | Verdict::Refused => return Err(error),
+                ErrorClass::Locked if is_suspect => quick.next(),
+                ErrorClass::Gone | ErrorClass::Locked | ErrorClass::Refused => return Err(error),
             };
             if !*self.consuming.borrow() && matches!(route, Route::Reading(_))
                 || !pause(delay, until).await

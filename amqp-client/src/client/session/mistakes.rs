@@ -2,7 +2,7 @@
 
 use amqp_codec::{MethodId, ReplyCode};
 
-use crate::client::broker_errors::Verdict;
+use crate::client::broker_errors::ErrorClass;
 use crate::error::{
     Attempt, AttemptError, Closed, Error, ErrorKind, HandshakeError, TlsError, TlsReason,
 };
@@ -31,7 +31,7 @@ pub(super) fn is_late_refusal(closed: &Closed) -> bool {
         closed.method,
         None | Some(MethodId::CONNECTION_OPEN | MethodId::CHANNEL_OPEN)
     );
-    is_refusal(closed) && names_no_call && Verdict::of_close(closed) == Verdict::Refused
+    is_refusal(closed) && names_no_call && ErrorClass::of_close(closed) == ErrorClass::Refused
 }
 
 fn is_refusal(closed: &Closed) -> bool {

@@ -77,7 +77,6 @@ pub(in crate::client) struct QueueFacts {
     pub(in crate::client) is_described: bool,
     /// `None` if the type is unknown. A queue without `x-queue-type` has the default type of its virtual host.
     pub(in crate::client) queue_type: Option<QueueType>,
-    pub(in crate::client) is_stream: Option<bool>,
     pub(in crate::client) max_length: Option<u64>,
     pub(in crate::client) max_length_bytes: Option<u64>,
     /// Whether the overflow is `reject-publish`. `reject-publish-dlx` does not count.
@@ -100,7 +99,6 @@ impl QueueFacts {
         QueueFacts {
             is_described: !method.passive || queue_type.is_some(),
             queue_type,
-            is_stream: queue_type.map(|it| it == QueueType::Stream),
             max_length: number("x-max-length"),
             max_length_bytes: number("x-max-length-bytes"),
             rejects_publish: arguments.get_str("x-overflow") == Some("reject-publish"),
@@ -248,7 +246,7 @@ impl Item {
     }
 
     pub(super) fn is_stream(&self) -> bool {
-        matches!(self, Item::Queue { declare, .. } if QueueFacts::of(declare).is_stream == Some(true))
+        self.facts().and_then(|facts| facts.queue_type) == Some(QueueType::Stream)
     }
 
     pub(super) fn is_auto_delete(&self) -> bool {

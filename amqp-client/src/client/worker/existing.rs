@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use crate::api::Consume;
 use crate::client::backoff::Backoff;
-use crate::client::broker_errors::Verdict;
+use crate::client::broker_errors::ErrorClass;
 use crate::client::consume::state::ConsumeState;
 use crate::client::consume::stream::{self, IsStream};
 use crate::client::event::NotDeclared;
@@ -52,7 +52,7 @@ pub(in crate::client) async fn declare(
     };
     match check(client, queue).await {
         Ok(()) => Ok(Presence::Foreign(refusal)),
-        Err(error) if Verdict::of(&error) == Verdict::Gone => Ok(Presence::Missing(refusal)),
+        Err(error) if ErrorClass::of(&error) == ErrorClass::Gone => Ok(Presence::Missing(refusal)),
         Err(error) => Err(TopologyError::Connection(error)),
     }
 }
@@ -63,8 +63,12 @@ pub(super) async fn declare_patiently(
     queue: &QueueDeclare,
     role: Role,
 ) -> Result<Presence, Error> {
-    let may_pass =
-        |error: &Error| matches!(Verdict::of(error), Verdict::Unavailable | Verdict::Expired);
+    let may_pass = |error: &Error| {
+        matches!(
+            ErrorClass::of(error),
+            ErrorClass::Unavailable | ErrorClass::Expired
+        )
+    };
     let mut backoff = Backoff::steady();
     loop {
         match declare(client, queue.clone(), role).await {
@@ -140,5 +144,5 @@ pub(in crate::client) fn missing(refusal: NotDeclared, remedy: &'static str) -> 
 }
 
 fn is_refusal(error: &Error) -> bool {
-    error.closed().map(Verdict::of_close) == Some(Verdict::Refused)
+    error.closed().map(ErrorClass::of_close) == Some(ErrorClass::Refused)
 }

@@ -10,7 +10,7 @@ use crate::error::Violation;
 use crate::outcome::Returned;
 use crate::proto::event::{Event, Reply};
 use crate::proto::methods::{connection_methods, plain_replies, sent_by_clients};
-use crate::proto::publishes::{PublishData, Publishes, Verdict};
+use crate::proto::publishes::{ConfirmKind, PublishData, Publishes};
 use crate::proto::rpc::Rpc;
 use crate::proto::transaction::{Operations, Transaction};
 
@@ -53,7 +53,7 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
         self.incoming.expect_method()?;
-        self.recv_confirm(tag, multiple, Verdict::Ack, shared)
+        self.recv_confirm(tag, multiple, ConfirmKind::Ack, shared)
     }
 
     /// Discards all but the methods that bring the close forward, as the specification requires.
@@ -93,14 +93,14 @@ impl<P: PublishData> Channel<P> {
         self.incoming.expect_method()?;
         match method {
             Method::BasicAck(ack) => {
-                self.recv_confirm(ack.delivery_tag, ack.multiple, Verdict::Ack, shared)?;
+                self.recv_confirm(ack.delivery_tag, ack.multiple, ConfirmKind::Ack, shared)?;
             }
             // RabbitMQ sometimes sets `requeue`, which has no meaning in a confirm.
             Method::BasicNack(basic::Nack {
                 delivery_tag,
                 multiple,
                 ..
-            }) => self.recv_confirm(*delivery_tag, *multiple, Verdict::Nack, shared)?,
+            }) => self.recv_confirm(*delivery_tag, *multiple, ConfirmKind::Nack, shared)?,
             Method::BasicReturn(returned) => self.recv_return_method(returned)?,
             Method::BasicDeliver(deliver) => self.recv_deliver(deliver)?,
             Method::BasicGetOk(ok) => self.recv_get_ok(ok)?,
@@ -151,14 +151,14 @@ impl<P: PublishData> Channel<P> {
         &mut self,
         tag: u64,
         multiple: bool,
-        verdict: Verdict,
+        kind: ConfirmKind,
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
         let Mode::Confirm(publishes) = &mut self.mode else {
             return Err(Violation::UnknownConfirm { tag, last: 0 });
         };
         let now = shared.now;
-        publishes.recv_confirm(tag, multiple, verdict, now, &mut shared.report(self.id))
+        publishes.recv_confirm(tag, multiple, kind, now, &mut shared.report(self.id))
     }
 
     // ----- replies -----

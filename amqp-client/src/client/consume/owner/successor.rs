@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Owner;
 use crate::api::Consumer;
-use crate::client::broker_errors::Verdict;
+use crate::client::broker_errors::ErrorClass;
 use crate::client::consume::feed::{Acks, Feed, Interruption, Source};
 use crate::client::consume::life::{Life, Trigger};
 use crate::client::consume::prefetch::PrefetchEvent;
@@ -112,7 +112,7 @@ impl Owner {
             return match self.bookmark.resume(Some(old)).await {
                 Ok(successor) => Some(Step::Successor(successor)),
                 // The stream is deleted, although the broker's cancel has not arrived.
-                Err(error) if Verdict::of(&error) == Verdict::Gone => {
+                Err(error) if ErrorClass::of(&error) == ErrorClass::Gone => {
                     Some(Step::Ended(ConsumerEnd::CancelledByServer))
                 }
                 Err(error) => {

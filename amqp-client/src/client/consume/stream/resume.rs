@@ -15,7 +15,7 @@ use super::position::{Mark, Start, Track};
 use super::probe::{self, ask_type, is_no_stream};
 use super::queue_type::IsStream;
 use crate::api::{Consume, Consumer};
-use crate::client::broker_errors::Verdict;
+use crate::client::broker_errors::ErrorClass;
 use crate::client::consume::feed::{Feed, Inlet, Source};
 use crate::client::consume::life::Trigger;
 use crate::client::consume::prefetch::PrefetchEvent;
@@ -205,7 +205,7 @@ impl Bookmark {
                 self.set_type(IsStream::No);
                 return Ok(inlet);
             }
-            Err(error) if Verdict::of(error) == Verdict::Gone => _ = self.start_over(),
+            Err(error) if ErrorClass::of(error) == ErrorClass::Gone => _ = self.start_over(),
             Ok(_) | Err(_) => {}
         }
         opened

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use crate::api::TxChannel;
 use crate::client::backoff::Backoff;
-use crate::client::broker_errors::Verdict;
+use crate::client::broker_errors::ErrorClass;
 use crate::client::publish::full_queues::{FullQueues, Gates, Part, Refusal};
 use crate::client::publish::held::Held;
 use crate::client::publish::state::PublishState;
@@ -153,21 +153,21 @@ impl Precheck {
             return;
         }
         let mut learned = self.0.lock();
-        match Verdict::of_close(closed) {
-            Verdict::Gone => {
+        match ErrorClass::of_close(closed) {
+            ErrorClass::Gone => {
                 learned.doubts_topology = true;
                 learned
                     .exchanges
                     .retain(|_, known| *known == Exchange::Denied);
             }
-            Verdict::Refused if closed.code == ReplyCode::ACCESS_REFUSED => {
+            ErrorClass::Refused if closed.code == ReplyCode::ACCESS_REFUSED => {
                 let results = results.iter().flat_map(Held::publications);
                 for denied in results.filter(|result| closed.may_name(result)) {
                     learned.note(&denied.exchange, Exchange::Denied);
                 }
             }
-            Verdict::Refused => learned.doubts_messages = true,
-            Verdict::Unavailable | Verdict::Locked | Verdict::Expired => {}
+            ErrorClass::Refused => learned.doubts_messages = true,
+            ErrorClass::Unavailable | ErrorClass::Locked | ErrorClass::Expired => {}
         }
     }
 }

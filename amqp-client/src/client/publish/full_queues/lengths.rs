@@ -9,7 +9,7 @@ use std::task::Poll;
 use amqp_codec::ShortStr;
 
 use crate::api::Channel;
-use crate::client::broker_errors::Verdict;
+use crate::client::broker_errors::ErrorClass;
 use crate::client::session::pool::Pool;
 use crate::client::topology::key::Key;
 use crate::client::topology::writer::Writer;
@@ -87,7 +87,7 @@ impl Slot {
         topology: &Writer,
     ) -> Result<Counts, Error> {
         match self.declare(topology.name(queue)?, pool).await {
-            Err(error) if Verdict::of(&error) == Verdict::Gone => {
+            Err(error) if ErrorClass::of(&error) == ErrorClass::Gone => {
                 topology.check(&Key::Queue((*queue).clone()));
                 Ok(Counts::default())
             }

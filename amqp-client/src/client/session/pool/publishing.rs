@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::{Pool, Purpose};
 use crate::api::{Channel, ConfirmChannel};
-use crate::client::broker_errors::{Verdict, is_low_on_disk};
+use crate::client::broker_errors::{ErrorClass, is_low_on_disk};
 use crate::client::session::low_disk::{LowDisk, Refusal};
 use crate::counts::Counts;
 use crate::error::{Closed, Error, Initiator, Operation, UsageError, short_text};
@@ -244,6 +244,6 @@ fn is_fault_of_broker(closed: &Closed) -> bool {
     let is_for_message: bool = matches!(
         closed.method,
         Some(MethodId::BASIC_PUBLISH | MethodId::TX_COMMIT)
-    ) && Verdict::of_close(closed) != Verdict::Unavailable;
+    ) && ErrorClass::of_close(closed) != ErrorClass::Unavailable;
     closed.initiator == Initiator::Server && !is_for_message
 }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::{Action, Effect, Link, Plan, Step};
 use crate::client::broker_errors::{
-    Verdict, bypasses_queue, differs, gone_kinds, is_down_or_silent, may_have_caused,
+    ErrorClass, bypasses_queue, differs, gone_kinds, is_down_or_silent, may_have_caused,
     refuses_transient_queues,
 };
 use crate::client::event::{ClientEvent, NotDeclared};
@@ -148,10 +148,10 @@ impl Plan {
         if is_repeated && step.item.may_differ() && error.closed().is_some_and(differs) {
             return self.succeed(id, None, now);
         }
-        let (mut verdict, kind) = (Verdict::of(&error), error.kind());
+        let (mut class, kind) = (ErrorClass::of(&error), error.kind());
         if step.is_trial && kind == ErrorKind::ChannelClosed {
             // Only the connection that owns an exclusive queue can use it.
-            if verdict == Verdict::Locked && step.is_on_spare() {
+            if class == ErrorClass::Locked && step.is_on_spare() {
                 return self.again(id, |step| step.needs_main = true);
             }
             self.quarantine.release(&step.suspect());
@@ -160,32 +160,33 @@ impl Plan {
         if kind == ErrorKind::ConnectionClosed
             && !error.closed().is_some_and(|it| step.may_cause(it))
         {
-            verdict = Verdict::Unavailable;
+            class = ErrorClass::Unavailable;
         }
         if is_lost {
             let key: Key = step.key.clone();
             self.abandon(&key, now);
             return self.again(id, |_| {});
         }
-        if verdict == Verdict::Gone && step.has_probe {
+        if class == ErrorClass::Gone && step.has_probe {
             let key: Key = step.key.clone();
             self.note_vanished(&key);
             self.check(&key);
             return self.again(id, |_| {});
         }
         let node = self.record.get_mut(&step.key);
-        if verdict == Verdict::Gone
+        if class == ErrorClass::Gone
             && step.item.is_server_named()
             && node.is_some_and(|node| node.name.take().is_some())
         {
             return self.again(id, |_| {});
         }
-        let patience = match verdict {
-            Verdict::Locked => LOCKED,
-            Verdict::Unavailable | Verdict::Expired if step.call.is_some() => self.deadline,
-            Verdict::Unavailable | Verdict::Expired | Verdict::Gone | Verdict::Refused => {
-                Duration::ZERO
-            }
+        let patience = match class {
+            ErrorClass::Locked => LOCKED,
+            ErrorClass::Unavailable | ErrorClass::Expired if step.call.is_some() => self.deadline,
+            ErrorClass::Unavailable
+            | ErrorClass::Expired
+            | ErrorClass::Gone
+            | ErrorClass::Refused => Duration::ZERO,
         };
         match step.first_sent.map(|at| at + patience) {
             Some(until) if now < until && kind != ErrorKind::Timeout => {
@@ -295,7 +296,10 @@ impl Plan {
         let repair = self.repairs.get_mut(&step.key)?;
         repair.is_queued = false;
         repair.is_unanswered = error.kind() == ErrorKind::Timeout;
-        repair.is_refused = !matches!(Verdict::of(error), Verdict::Unavailable | Verdict::Expired);
+        repair.is_refused = !matches!(
+            ErrorClass::of(error),
+            ErrorClass::Unavailable | ErrorClass::Expired
+        );
         let is_starting: bool = step.item.is_stream() && error.closed().is_some_and(bypasses_queue);
         // Another error does not show that the stream has started.
         if is_starting && (repair.starting_since.is_none() || !repair.has_failed) {
@@ -306,7 +310,7 @@ impl Plan {
             true => Effect::StillMissing(failure),
             false => Effect::Event(ClientEvent::NotRestored(Arc::new(failure))),
         });
-        let is_refused = error.closed().map(Verdict::of_close) == Some(Verdict::Refused);
+        let is_refused = error.closed().map(ErrorClass::of_close) == Some(ErrorClass::Refused);
         let delay = match (step.is_trial, is_refused) {
             // Each attempt would cost the main connection.
             (true, true) if step.needs_main => None,
@@ -334,7 +338,7 @@ impl Plan {
     fn missed_ends(&self, binding: &Key, error: &Error) -> Vec<Key> {
         let Some(closed) = error
             .closed()
-            .filter(|it| Verdict::of_close(it) == Verdict::Gone)
+            .filter(|it| ErrorClass::of_close(it) == ErrorClass::Gone)
         else {
             return Vec::new();
         };
