@@ -1,64 +1,89 @@
-//! An AMQP 0-9-1 client in which every publish has an [`Outcome`].
+//! An AMQP 0-9-1 client in which every publish has an outcome. Choose one of its three layers:
+//!
+//! | to write | use | what it does |
+//! |---|---|---|
+//! | a service | [`Client`] | reconnects, restores your topology and consumers, and retries publishes |
+//! | a library or a framework | [`Connection`] | runs one connection on tokio, and leaves channels and recovery to you |
+//! | a client on another runtime, or on none | [`proto`] | keeps the state of one connection, and leaves the I/O to you |
+//!
+//! If in doubt, use `Client`. The [`prelude`] has the names that it needs:
 //!
 //! ```
-//! use amqp_client::{Connection, Message, Outcome, QueueDeclare};
+//! use amqp_client::prelude::*;
 //!
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let broker = amqp_broker::Broker::start().await?;
 //! # let url = broker.url();
-//! let connection = Connection::open(url).await?;
-//! let channel = connection.open_channel().await?.confirm_select().await?;
-//! channel.queue_declare(QueueDeclare::new("orders").durable()).await?;
+//! let client = Client::connect(url).await?;
+//! client.declare(Topology::new().queue(QueueDeclare::new("orders").durable())).await?;
 //!
-//! let order = Message::new("{}").persistent().message_id("01J").mandatory();
-//! match channel.publish("", "orders", order).await?.await {
-//!     Outcome::Acked => {}
-//!     Outcome::Returned(returned) => eprintln!("no queue for {:?}", returned.publication),
-//!     Outcome::Nacked(publication) => eprintln!("retry later: {publication:?}"),
-//!     Outcome::Unknown { publication, .. } => eprintln!("retry with the same id: {publication:?}"),
+//! // Returns when the broker confirms that the queue has the message.
+//! client.publisher().publish("", "orders", Message::new("tea for two")).await?;
+//!
+//! let mut orders = client.consume(Consume::new("orders")).await?;
+//! if let Some(order) = orders.next().await {
+//!     println!("{}", order.body().escape_ascii());
+//!     order.ack();
 //! }
+//! client.close().await?;
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! The [`guide`] has a page for each task, and shows how to port programs from lapin or amqprs.
+//! The [`guide`] has a page for each task. Begin with [publishing](guide::publishing) and
+//! [consuming](guide::consuming), or with [channels](guide::channels) if you use `Connection`.
 //!
-//! - [`Client`] reconnects when its connection is lost. It restores its topology and its consumers, and retries a
-//!   publish until a queue has the message or the deadline passes. The module [`client`] has a
-//!   table of what happens after each kind of failure. The types below belong to a single
-//!   connection, and do not reconnect. The [`prelude`] has all the names that a program with a
-//!   `Client` needs, including its own `Delivery`.
-//! - [`Connection`] opens [`Channel`]s. A channel can be turned into a [`ConfirmChannel`], on which every publish has
-//!   an outcome, or a [`TxChannel`], which supports transactions. Code that mixes the two modes does not compile.
-//! - [`Consumer`] is a stream of [`Delivery`]s. To ack, requeue or reject a delivery, call a method on the delivery or
-//!   on its [`Acker`].
-//! - [`error`] contains the error types and the types of their causes.
-//! - [`proto`] is the connection as a state machine, for programs that do their own I/O. Its page shows a whole client
-//!   on a blocking socket. It does not need the feature `tokio`.
+//! # Types of each layer
 //!
-//! Names, routing keys and other short strings are limited to 255 bytes. Calls accept `&str`, `String` or
-//! [`ShortStr`](codec::ShortStr). A string of up to 22 bytes is copied without an allocation. [`short!`] makes a
-//! `ShortStr` from a constant without copying the bytes.
+//! Some types have a twin in another layer. **The `Delivery` at the root of this crate is not the
+//! one that `Client` yields.** With a `Client`, import it from the prelude.
 //!
-//! Publishes and acks are buffered. Before the program exits, await [`Connection::close`] or
-//! [`Connection::flush`]. Otherwise, those that are not yet written are lost, with a warning.
+//! | purpose | with `Client` | with `Connection` |
+//! |---|---|---|
+//! | a received message | [`client::Delivery`] | [`Delivery`] |
+//! | settling it elsewhere | [`client::Acker`] | [`Acker`] |
+//! | a stream of deliveries | [`Subscription`] | [`Consumer`] |
+//! | publishing with confirms | [`Publisher`] | [`ConfirmChannel`] |
+//! | the outcome of a publish | [`client::Published`] or [`client::PublishFailure`] | [`Outcome`] |
+//! | transactions | [`client::Transaction`] | [`TxChannel`] |
+//! | options | [`ClientOptions`] | [`ConnectOptions`] |
+//! | events | [`client::ClientEvent`] | [`Event`] |
 //!
-//! The futures must be polled in a tokio runtime with time enabled. Outside such a runtime, a call panics as soon as it
-//! has to wait, as tokio's timers do.
+//! The sans-IO layer has its own [`proto::Connection`], [`proto::Delivery`] and [`proto::Event`].
 //!
-//! No call waits forever for an answer, because [`ConnectOptions`] sets deadlines for connecting,
-//! replies, confirms and closing. Every future can be dropped before it completes. Each method
-//! documents the effect under "Cancel safety".
+//! # Features
 //!
-//! The library emits spans and events through `tracing`. The spans follow OpenTelemetry's messaging conventions. Each
-//! connection and each channel has a span. A synchronous method has a span until its reply arrives, and a publish has a
-//! span until its outcome is known (target `amqp_client::publish`). [`Consumer::process_span`] creates a span for
-//! processing a delivery. Each frame is logged at `TRACE` level (target `amqp_client::frames`). Payloads, header values
-//! and secrets are never logged.
+//! `proto`, URIs, messages and builders such as [`QueueDeclare`] need no feature.
 //!
-//! The library never runs your code while it holds a connection's lock. `tracing` subscribers, wakers and the
-//! destructors of message bodies (`Bytes::from_owner`) may therefore call into the connection.
+//! | feature | default | what it adds |
+//! |---|---|---|
+//! | `client` | yes | `Client` and the prelude |
+//! | `tokio` | yes | `Connection` and its channels |
+//! | `rustls` | yes | TLS, with one of the next two features or a crypto provider that you install |
+//! | `ring` | yes | TLS with ring, which needs a C compiler |
+//! | `aws-lc` | no | TLS with AWS-LC, which also needs one; it takes precedence over `ring` |
+//! | `encrypted-keys` | no | PKCS #12 files and encrypted private keys |
+//! | `serde` | no | JSON bodies, serde for URIs and tables, and RabbitMQ's definitions as a topology |
+//! | `metrics` | no | the metrics of `Client`, for the crate `metrics` |
+//! | `opentelemetry` | no | trace context in the headers of messages |
+//!
+//! # Good to know
+//!
+//! - Publishes and acks are buffered. Await `close` or `flush` before your program exits, or the
+//!   unwritten ones are lost. Only a confirm [proves](guide::guarantees) that a message arrived.
+//! - Poll the futures in a tokio runtime with time enabled. Elsewhere a call panics when it has to
+//!   wait, as tokio's timers do.
+//! - No call waits forever for an answer, because [`ConnectOptions`] sets deadlines. You can also
+//!   drop any future; its method describes the effect under "Cancel safety".
+//! - Names and routing keys have at most 255 bytes. Calls accept `&str`, `String` or
+//!   [`ShortStr`](codec::ShortStr). Up to 22 bytes need no allocation, nor does a constant in
+//!   [`short!`].
+//! - The client [logs through `tracing`](guide::observing), but never bodies, header values or
+//!   secrets. The target `amqp_client::publish` has a span for each publish, and
+//!   `amqp_client::frames` shows each frame at `TRACE` level.
+//! - Your code never runs under a connection's lock. Subscribers, wakers and the destructors of
+//!   bodies may therefore call into the connection.
 
 #![forbid(unsafe_code)]
 // Makes docs.rs show which Cargo feature an item needs.
