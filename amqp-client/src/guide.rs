@@ -7,7 +7,7 @@
 //! | see what confirms and commits guarantee | [`guarantees`] |
 //! | write to a database and publish, so that both happen or neither does | [`outbox`] |
 //! | consume, and handle each message once | [`consuming`] |
-//! | see what slow handlers, large messages and closed channels cost | [`losses`] |
+//! | avoid losing messages that a queue has confirmed | [`losses`] |
 //! | run handlers, and retry the messages that fail | [`retries`] |
 //! | send a request to another service, and wait for the reply | [`requests`] |
 //! | survive lost connections, and stop without losing work | [`running`] |
