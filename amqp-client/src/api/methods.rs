@@ -58,6 +58,14 @@ impl<M> Channel<M> {
     /// as classic or as a stream. A queue that needs longer may deliver those messages again.
     /// [`close`](Self::close) is safer, because it cancels the consumers first.
     ///
+    /// Fewer settlements cause the pause if they add up to 32 with the unconfirmed publishes to
+    /// their queue. Publishes through a named exchange count only if the queue is declared as a
+    /// quorum queue, which may be done passively. Otherwise acks behind many such publishes can be
+    /// lost despite a flush.
+    ///
+    /// On RabbitMQ 3.10, publishes without confirms to a quorum queue can be lost even after this
+    /// call has succeeded.
+    ///
     /// # Errors
     /// The channel or connection is not open or ends, for example because the broker refuses a
     /// publish (404). Or no reply came within the RPC deadline, as on a blocked connection.
@@ -88,6 +96,9 @@ impl<M> Channel<M> {
     /// lost. To receive those messages, await a synchronous method such as a passive
     /// [`queue_declare`](Self::queue_declare) before closing. The broker sends the returns for earlier publishes before
     /// it replies to that method.
+    ///
+    /// On RabbitMQ 3.10, publishes without confirms to a quorum queue can be lost even after this
+    /// call has succeeded.
     ///
     /// # Errors
     /// The channel or connection had ended already, or the broker ends it during this call, for example because it

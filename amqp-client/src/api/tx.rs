@@ -34,6 +34,9 @@ pub struct Committed {
 impl TxChannel {
     /// Commits all publishes and acks since the last commit or rollback (tx.commit).
     ///
+    /// **With quorum queues, only confirms are safe.** If such a queue is full or has no running
+    /// member, a commit can succeed and drop its messages.
+    ///
     /// # Errors
     /// The [`CommitError`] says whether the transaction was not committed, was refused, or has an unknown outcome. The
     /// channel is closed after any error.

@@ -62,7 +62,7 @@
 //! |---|---|---|
 //! | [`Publisher`] | a queue has the message | are independent, or keep their [order](crate::guide::publishing#order) through retries |
 //! | [`Batch`] of a publisher | a queue has the message | are in order, but not atomic |
-//! | [`Transaction`] | the broker has routed all messages; a full queue may have dropped them | wait for one commit, which is [not atomic](crate::guide::guarantees#limits-of-transactions) |
+//! | [`Transaction`] | the broker has routed all messages; a full or unavailable queue may have dropped them | wait for one commit, which is [not atomic](crate::guide::guarantees#limits-of-transactions) |
 //! | [`TxDelivery`] | as above, and the delivery is settled | as above, together with acks |
 //! | [`FireAndForget`] | the message is in the outgoing buffer | are independent |
 //!
@@ -237,6 +237,11 @@ impl Client {
     /// Many parts are declared at once. Calls of `declare` and `delete` that name the same part take effect in the
     /// order in which they began.
     ///
+    /// After a reconnect, a publish waits until the streams on its route have started. If the
+    /// topology does not show whether a message goes to a stream, it waits only during the first 5
+    /// seconds, so a slower stream can miss it. If a binding keeps disappearing, the client slows
+    /// down to one repair in 10 seconds.
+    ///
     /// # Errors
     /// Fails if the client is closed or does not connect in time. Also fails if some parts cannot be declared, in which
     /// case the other parts are still declared.
@@ -253,6 +258,9 @@ impl Client {
 
     /// Deletes the parts of a topology, including the messages in its queues. The deleted parts are no longer restored
     /// after a reconnect.
+    ///
+    /// Any other client that has declared a part still restores it. A binding is therefore gone for
+    /// good only when every running instance of your service has called `delete`.
     ///
     /// # Errors
     /// The client is closed or was not connected in time, or the broker refused to delete a part. The client deletes
@@ -293,6 +301,12 @@ impl Client {
     /// Like [`consume`](Self::consume), but each delivery is settled in a transaction, together with the messages that you
     /// publish for it. The [guide](crate::guide::consuming#transactions) has an example, and lists
     /// [what brokers do not guarantee](crate::guide::guarantees#limits-of-transactions).
+    ///
+    /// **With quorum queues, only confirms are safe.** If such a queue is full or has no running
+    /// member, a commit can succeed and drop its messages, while the acks take effect. The client
+    /// cannot rule that out by checking for room, because a quorum queue that is busy or has no
+    /// leader reports a length of 0. Publish with a [`Publisher`] instead, and ack after the
+    /// confirm.
     ///
     /// # Errors
     /// Like [`consume`](Self::consume). Also fails with [`no_ack`](Consume::no_ack), with a [`stream_offset`](Consume::stream_offset),
@@ -434,6 +448,9 @@ impl Client {
     /// For the messages of a [`Publisher`], await their outcomes. A settlement that comes after the
     /// end of its channel is not sent, and only its own result, a [`Settled`], says so.
     ///
+    /// On RabbitMQ 3.10, publishes without confirms to a quorum queue can be lost even after this
+    /// call has succeeded.
+    ///
     /// # Errors
     /// The client is closed or not connected, a connection ends, or the broker does not reply in
     /// time. The call does not wait for a reconnect, which could not save the frames.
@@ -458,6 +475,15 @@ impl Client {
     /// The close deadline, 30 seconds by default, applies once to the consumers and once to the rest. The call does not
     /// wait again for a worker or server that has [stopped](crate::guide::running#stopping-within-30-seconds). If the
     /// client is reconnecting and no subscription or call has resumed yet, it stops immediately.
+    ///
+    /// On RabbitMQ 3.10, publishes without confirms to a quorum queue can be lost even after this
+    /// call has succeeded.
+    ///
+    /// A consumer whose unread deliveries could go to other consumers is cancelled after one
+    /// second, even if you still hold deliveries. You can still settle those.
+    ///
+    /// RabbitMQ 4 takes a minute to answer for a classic queue on a killed node. If the client uses
+    /// such a queue, the close can fail at its deadline.
     ///
     /// # Errors
     /// Fails if the connection did not close cleanly. The client is closed regardless.

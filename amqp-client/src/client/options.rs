@@ -90,6 +90,9 @@ impl ClientOptions {
     /// Each call of the function times out after twice the [connect deadline](ConnectOptions::connect_deadline). The
     /// extra time is for work such as fetching a token.
     ///
+    /// The client cannot renew a token that this function fetches, so each expiry costs a
+    /// reconnect. [`secret_provider`](Self::secret_provider) avoids that.
+    ///
     /// ```
     /// use amqp_client::{ClientOptions, ConnectOptions, Connection, error::Error};
     ///
@@ -118,6 +121,11 @@ impl ClientOptions {
     ///
     /// A call fails if it panics or outlasts the [RPC deadline](ConnectOptions::rpc_deadline). The client reports
     /// [`ClientEvent::AttemptFailed`] or [`ClientEvent::NotRenewed`], and tries again.
+    ///
+    /// On RabbitMQ 3.10 and 4.0, the client recognises an expired token by the reply text. If long
+    /// names cut that text off, it asks for the queue `amq.none` to get a shorter one, and the
+    /// broker logs a channel error. That works if the names of the virtual host and the user have
+    /// at most about 120 bytes together.
     ///
     /// ```
     /// use std::time::Duration;
@@ -200,6 +208,29 @@ impl ClientOptions {
     /// Use it if your queues stay within their limits, but the client overestimates the size of the
     /// waiting messages. **A queue that does fill up then drops the messages of a commit**, while
     /// the acks take effect and the commit may succeed.
+    ///
+    /// # Limits of the check
+    /// The check can fail a commit although the queue is not full:
+    ///
+    /// - A commit that alone exceeds the limit always fails.
+    /// - The broker tells only the number of messages, so for a limit in bytes the client estimates
+    ///   their size from its own.
+    /// - A quorum queue that has gone over its limit drops messages until it is down to 80%, and
+    ///   does not say so. Above 80%, a commit into a queue that is not declared as classic passes
+    ///   only if the client can rule that out. Another publisher can therefore stop a subscription
+    ///   that feeds its own queue, while health stays ready. Subscribe again, or raise the limit.
+    /// - Behind a plugin's exchange, or one that is not in the topology, a message counts for every
+    ///   bound queue.
+    ///
+    /// Besides the cases in the guide, the check can miss a full queue if:
+    ///
+    /// - its binding is not in the topology, or only in a passive one
+    /// - its overflow is `reject-publish-dlx`
+    /// - its messages are larger than estimated, or it holds dead letters or delayed retries
+    /// - it has gone over its limit unseen, and is still above 80%
+    ///
+    /// On RabbitMQ, a `Transaction` does not check a queue that is declared as classic. The broker
+    /// refuses such a commit itself, but may apply a part of it.
     pub fn skip_full_queue_check(mut self) -> Self {
         self.checks_full_queues = false;
         self

@@ -34,6 +34,17 @@ use crate::error::NoControls;
 ///
 /// [PKCS #12 files (`.p12`, `.pfx`) and encrypted keys](crate::guide::security#encrypted-keys) need
 /// the feature `encrypted-keys`, which adds `client_pkcs12_file`, `client_pkcs12` and `passphrase`.
+///
+/// # Files
+/// PEM may have a byte order mark, CRLF line endings, UTF-16, indentation, or other text around its
+/// sections. Its line breaks may have become `\n` or spaces, and the whole file may be in base64. A
+/// damaged certificate is an error, even if the rest of its bundle is sound. To disable one, begin
+/// each of its lines with `#`. The size limit also applies to `SSL_CERT_FILE`, but not to
+/// `SSL_CERT_DIR` or the platform's own store.
+///
+/// # Post-quantum key exchange
+/// With `aws-lc`, the client offers X25519MLKEM768 last. To put it first, add `rustls` with its
+/// feature `prefer-post-quantum` to your dependencies.
 #[derive(Debug, Clone, Default)]
 #[must_use]
 pub struct Tls {
@@ -240,6 +251,10 @@ impl Tls {
     /// The file may also have the server's own certificate, such as a self-signed one. Its dates
     /// and its name are still checked. If it has no subjectAltName, its common name counts.
     /// Unless it is marked as an authority, it vouches only for itself.
+    ///
+    /// `openssl req -x509` marks a certificate as an authority by default, and a self-signed one of
+    /// version 1 is an authority too. Its key can sign for any name, so [pin](Self::pin_file) it
+    /// instead. Unlike OpenSSL, the client trusts an authority even after it has expired.
     pub fn ca_file(mut self, path: impl AsRef<Path>) -> Self {
         self.roots.push(Pem::file(path));
         self
@@ -258,6 +273,10 @@ impl Tls {
     /// issuer and X.509 version do not matter. With any other certificate, connecting fails with
     /// [`TlsReason::NotPinned`](crate::error::TlsReason::NotPinned), whatever
     /// [`ca_file`](Self::ca_file) and [`verify`](Self::verify) say.
+    ///
+    /// You can download the certificate with
+    /// `openssl s_client -connect HOST:5671 < /dev/null | openssl x509 -out brokers.pem`. Anyone on
+    /// the path could have answered, so compare its fingerprint with the operator's.
     pub fn pin_file(mut self, path: impl AsRef<Path>) -> Self {
         self.pins.push(Pem::file(path));
         self
@@ -316,8 +335,16 @@ impl Tls {
     /// effect on other files. A PKCS #12 file is also read if its passphrase is empty, or if it is
     /// Java's default, `changeit`, and the file has no private key.
     ///
-    /// If it is wrong, connecting fails with [`TlsConfigError::WrongPassphrase`]. The guide lists
-    /// the [ciphers and limits](crate::guide::security#encrypted-keys).
+    /// If it is wrong, connecting fails with [`TlsConfigError::WrongPassphrase`]. The guide has
+    /// [examples](crate::guide::security#encrypted-keys).
+    ///
+    /// The supported ciphers are AES, Triple DES and 40-bit RC2. The file is decrypted for each
+    /// connection, and the work for each passphrase is limited to:
+    ///
+    /// - 1,000,000 iterations for each part of a file, and about ten times that for the whole file.
+    ///   certtool uses 600,000, which can exceed the connect deadline in a debug build. Set
+    ///   `opt-level = 3` under `[profile.dev.package."*"]` then.
+    /// - 64 MiB of memory for scrypt in a PKCS #8 key. In PKCS #12, scrypt is not supported.
     #[cfg(feature = "encrypted-keys")]
     pub fn passphrase(mut self, passphrase: impl Into<Secret>) -> Self {
         self.passphrase = Some(passphrase.into());

@@ -22,6 +22,10 @@ const DEPTH: u32 = 6;
 /// | `depth` | Accepts 6 or more. The client allows up to 6 intermediate certificates, and refuses a lower limit because it cannot enforce one. |
 ///
 /// The client also honours aio-pika's `cadata`, which has the authorities to trust in base64.
+///
+/// aio-pika's other settings for TLS, such as `cafile`, are refused. An unknown parameter is also
+/// an error if its value asks for TLS that the connection would lack, as in `roots=ca.pem`. So is a
+/// password after a wrong separator, as in `?certfile=c.p12?password=secret`.
 #[derive(Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Parameters {

@@ -237,14 +237,18 @@ fn rust_files() -> impl Iterator<Item = (PathBuf, String)> {
 }
 
 #[test]
-fn the_readme_links_to_every_page_of_the_manual() {
-    let readme = fs::read_to_string(root().join("README.md")).unwrap();
+fn the_index_links_to_every_page_of_the_manual() {
+    let index = fs::read_to_string(root().join("docs/README.md")).unwrap();
     let pages = ["docs", "amqp-client/guide"].map(|it| markdown_files(&root().join(it)));
     let mut pages = pages.concat();
     assert!(pages.len() > 15, "only {} are found", pages.len());
     pages.retain(|page| {
         let page = page.strip_prefix(root()).unwrap();
-        !readme.contains(&format!("]({})", page.display()))
+        let link = match page.strip_prefix("docs") {
+            Ok(sibling) => format!("]({})", sibling.display()),
+            Err(_) => format!("](../{})", page.display()),
+        };
+        page != Path::new("docs/README.md") && !index.contains(&link)
     });
     assert!(pages.is_empty(), "{pages:?}");
 }

@@ -123,6 +123,15 @@ impl Delivery {
 
     /// Creates a span for processing the message. With the feature `opentelemetry`, the span belongs to the trace in
     /// which the message was published. A requeue or reject inside the span gives it the status `Error`.
+    ///
+    /// Its parent is the span of the publish, or that of the publish's caller if the level `DEBUG`
+    /// is off. Each span of the client that fails has an `error.type`:
+    ///
+    /// - `process`: `error`, `panic`, `timeout`, `rejected`, `requeued` or `abandoned`
+    /// - `publish`, which covers one attempt: `returned`, `nacked` or `unknown`, or `refused` if
+    ///   the message was not sent
+    /// - `get`: the `ErrorKind` of the error
+    /// - `ack`, `requeue` and `reject`: `comes_again`, or `unsupported` on a stream
     pub fn process_span(&self) -> tracing::Span {
         match self.received() {
             Some(received) => process_span(self, received.queue()),

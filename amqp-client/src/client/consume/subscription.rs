@@ -40,6 +40,22 @@ use crate::error::{Error, OneLine};
 /// consumer, and requeues the unread deliveries. The held ones can still be settled after that.
 /// Before RabbitMQ 4.3 the requeue counts against their delivery limit, so do not drop a
 /// subscription to [pause](crate::guide::consuming#pausing).
+///
+/// # Without a prefetch limit
+/// If a subscription with acks [stalls its
+/// connection](crate::guide::losses#a-slow-consumer-without-a-prefetch-limit) while other work
+/// needs it, the client gives it a limit, and requeues what it cannot buffer. The limit usually
+/// begins at 100, and doubles whenever you hold all its deliveries and ask for more. The stall can
+/// go on in these cases, so set a limit yourself:
+///
+/// - The queue has a single active consumer.
+/// - The consumer is exclusive, and its queue is auto-delete or not in the topology.
+/// - The broker is not RabbitMQ 4.3 or later, and the topology does not declare the queue as
+///   classic.
+///
+/// After the first stall, publishers move to a second connection. Their messages in flight can then
+/// change places, arrive twice or time out.
+/// [`separate_connections`](crate::ClientOptions::separate_connections) avoids that.
 pub struct Subscription {
     _handle: Arc<Handle>,
     reader: Reader,
@@ -107,6 +123,12 @@ impl Subscription {
     /// once: you get no delivery while you hold that many. A further change waits until you have read them. The
     /// [guide](crate::guide::symptoms#messages-change-places-after-a-change-of-the-prefetch) says what
     /// a change does to the order.
+    ///
+    /// A change can double the time that deliveries wait in the client, which counts towards the
+    /// consumer timeout. A single active consumer loses its turn if another is waiting, and
+    /// deliveries that you have dropped go back to the queue. Before RabbitMQ 4.3, a quorum queue
+    /// counts the messages that it was just sending as failed. On a stream, the change waits for
+    /// the first delivery.
     ///
     /// # Errors
     /// The consumer is [exclusive](Consume::exclusive), and the client's topology does not rule out that the queue is

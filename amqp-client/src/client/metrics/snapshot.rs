@@ -9,6 +9,18 @@ use std::time::Duration;
 /// the recorder before you create the client. Histogram samples and failures are reported immediately. The other
 /// counters and the gauges are reported every five seconds, at each call of `Client::metrics`, and when the client
 /// closes.
+///
+/// # Labels
+/// In the `metrics` crate, a failure has the label `error.type`:
+///
+/// - For a publish, it is `unroutable`, `rejected`, `unknown`, `invalid` or `not_sent`, or
+///   `abandoned` if the future was dropped.
+/// - For `messaging.process.duration`, it is `error`, `panic` or `timeout` if a handler failed.
+///   Otherwise it is `rejected` or `requeued`, or `abandoned` if the delivery was dropped.
+///
+/// There is no label for the destination, which can have any number of values, or for the server,
+/// which changes with a reconnect. Each counter and gauge is the sum over all clients of the
+/// process, even the age in `amqp_client.in_flight.oldest`.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Metrics {

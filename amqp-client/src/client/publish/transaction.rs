@@ -31,6 +31,10 @@ use crate::proto::Behaviour;
 /// Each message gets an id, and is persistent unless it is marked as [transient](Message::transient). It is mandatory
 /// only if it says so.
 ///
+/// **With quorum queues, only confirms are safe.** If such a queue is full or has no running
+/// member, a commit can succeed and drop its messages. The client cannot rule that out by checking
+/// for room, because a quorum queue that is busy or has no leader reports a length of 0.
+///
 /// No ack is part of this transaction. [`Client::consume_tx`](crate::Client::consume_tx) commits acks together with publishes.
 ///
 /// The transaction has its own channel, which the first publish opens, and which it keeps until it is dropped. After a
@@ -149,7 +153,8 @@ impl Transaction {
     /// Commits all messages published since the last commit. The next publish begins a new transaction.
     ///
     /// `Ok` means that the broker has routed the messages, not that a queue has each of them. It drops an unroutable
-    /// message, and returns it in [`Committed`] only if it is mandatory. A full queue can drop a message unreported.
+    /// message, and returns it in [`Committed`] only if it is mandatory. A full or unavailable queue can drop a
+    /// message unreported.
     ///
     /// # Errors
     /// Returns [`CommitError::Unknown`] if the channel or connection ended after the commit was sent.

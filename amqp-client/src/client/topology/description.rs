@@ -141,6 +141,9 @@ impl Topology {
     /// `reply_to` property of published messages. Everywhere else, including routing keys, use the name that the broker
     /// chose. [`Client::queue_name`](crate::client::Client::queue_name) returns that name. The broker chooses a new name
     /// whenever the client recreates the queue, for example after an exclusive queue was deleted with its connection.
+    ///
+    /// If such a queue is auto-delete and its node is down, the client replaces it, which can take
+    /// 30 seconds. Give a durable one `expires`, or the old queue stays on the broker.
     pub fn server_named_queue(self, local: impl Into<String>, mut declare: QueueDeclare) -> Self {
         let local: String = local.into();
         let local: ShortStr<'static> = declare.first_error.name("local name", local);
@@ -164,6 +167,8 @@ impl Topology {
     ///
     /// Bindings are neither made nor checked. They only tell the client which messages
     /// [go to a stream](crate::guide::guarantees#which-queues-a-confirm-covers).
+    ///
+    /// RabbitMQ 4.3 allows the check only if the user has some permission on the exchange or queue.
     pub fn passive(mut self) -> Self {
         for item in std::mem::take(&mut self.items) {
             match item {

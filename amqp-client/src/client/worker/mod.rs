@@ -86,6 +86,21 @@ const DEFAULT_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// client.close().await
 /// # }
 /// ```
+///
+/// # Missing and unavailable queues
+/// If a numbered retry queue is missing and cannot be declared, the worker uses the next lower one,
+/// where short retries can then be late. Without `NAME.retry.1`, it starts only if it has a single
+/// delay and `NAME.retry` exists. The `x-message-ttl` of that queue is then the delay, and without
+/// one, retries wait forever.
+///
+/// While a classic `NAME.parked` is down, a failed message waits in `NAME.retry.0`, and passes
+/// through `NAME` every 30 seconds. The handler is not called again, except by workers up to
+/// release aaaa0196. The worker holds the message instead if it may not declare that queue, or if
+/// `NAME` is a stream or has a length limit without `reject-publish`.
+///
+/// # Other brokers
+/// Up to 1,024 messages, or 64 MiB, can wait in the worker for their retries. Each further one
+/// occupies a handler, and so does every one with `ordered_by` or `dead_letter_failures`.
 #[derive(Debug)]
 #[must_use = "nothing is consumed until it runs"]
 pub struct Worker {
@@ -147,6 +162,10 @@ impl Worker {
 
     /// Retries a failed message once for each of these delays, in place of [`retries`](Self::retries). Each different
     /// delay costs a queue, and [`run`](Self::run) refuses more than 20.
+    ///
+    /// `NAME.retry.1` is for the shortest delay. A worker with a single delay uses `NAME.retry`,
+    /// unless that exists with another `x-message-ttl`. You can delete a retry queue that is no
+    /// longer used once it is empty.
     pub fn retry_delays(mut self, delays: &[Duration]) -> Self {
         self.schedule = Some(Schedule {
             retries: delays.len().try_into().unwrap_or(i64::MAX),
@@ -175,6 +194,13 @@ impl Worker {
     /// Its delivery limit is a million, so that listing its messages does not drop them. **A policy
     /// with a lower `delivery-limit` overrides that.** See the
     /// [guide](crate::guide::clusters#workers).
+    ///
+    /// To convert an existing queue, give all workers this option, replay the messages, and delete
+    /// the empty queue. The next message to be parked creates the new one.
+    ///
+    /// A program that declares the queue itself needs the same arguments, or a passive declaration.
+    /// Upgrade workers of the first release (73ec4ab7) beforehand, because they do not start beside
+    /// this queue.
     pub fn quorum_parked_queue(mut self) -> Self {
         self.parks_in_quorum = true;
         self

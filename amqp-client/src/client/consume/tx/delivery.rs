@@ -107,7 +107,7 @@ impl TxDelivery {
     ///
     /// | [`CommitError`] | cause | effect |
     /// |---|---|---|
-    /// | `NotCommitted` | the broker has taken the delivery back, as after a reconnect or a consumer timeout, or [refuses a publish](crate::guide::losses#results-that-the-broker-refuses) | none; the message comes again |
+    /// | `NotCommitted` | the broker has taken the delivery back, as after a reconnect or a consumer timeout, or [refuses a publish](crate::guide::losses#publishes-that-the-broker-refuses) | none; the message is redelivered |
     /// | `NotSent` | the client could not send a publish in time, or has found [no room in its queue](crate::guide::losses#commits-into-a-full-queue) | the same |
     /// | `Unknown` | the commit got no answer, or a broker that the client does not [know](crate::ConnectOptions::broker) has got a part of the transaction | any part may have taken effect, and the message may be delivered again |
     /// | `Refused` | a queue has rejected a publish | **RabbitMQ settles the delivery all the same**, and the rejected message is lost unless you have a copy |

@@ -28,6 +28,12 @@ const NEEDS_ACKS: &str =
 ///
 /// It continues after a reconnect, and ends, as a [`Subscription`] does. The deliveries that you hold when it is dropped
 /// can still be committed.
+///
+/// A refused publish closes the channel, which counts against the delivery limit of each prefetched
+/// message. After the first refusal, the subscription therefore tries out such publishes on another
+/// channel, at the cost of a round trip each. To try out the size and properties of a message, it
+/// needs the write permission on the default exchange. A delivery that fails this check stays in
+/// the client, and its consumer timeout keeps running.
 pub struct TxSubscription {
     subscription: Subscription,
     client: Arc<PublishState>,

@@ -67,7 +67,7 @@ impl Batch {
             .push(publication(exchange, routing_key, message));
     }
 
-    /// Publishes the messages in order, and returns their results in the same order. The
+    /// Publishes the messages in order, and returns their outcomes in the same order. The
     /// publisher's [deadline](Publisher::deadline) applies to the batch as a whole.
     ///
     /// # Cancel safety

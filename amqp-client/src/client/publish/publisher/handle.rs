@@ -183,6 +183,10 @@ impl Publisher {
     /// returned message to its publish. Without the header, only one mandatory message can be in
     /// flight to each exchange at a time. See
     /// [`ConfirmOptions::without_return_numbers`](crate::ConfirmOptions::without_return_numbers).
+    ///
+    /// By default, a publisher adds the header only where the message id may not be enough: for
+    /// example on a retry, for an id of your own, after a return on the channel, or if more than
+    /// 4,096 messages may be in flight.
     #[must_use]
     pub fn without_return_numbers(self) -> Self {
         self.with(|options| options.confirm = options.confirm.clone().without_return_numbers())
