@@ -414,8 +414,8 @@ impl<M> Channel<M> {
     /// A stream of RabbitMQ would skip the messages. The call therefore fails with
     /// [`NotForStreams`](crate::error::UsageError::NotForStreams), and sends nothing, while the channel
     /// consumes from a stream or may have unsettled deliveries from one. The client knows a stream by the
-    /// consumer's [offset](Consume::stream_offset), or by the header `x-stream-offset` of its first
-    /// delivery, which a message that was copied from a stream to another queue can have too. If that
+    /// consumer's [offset](Consume::stream_offset). Unless this connection has declared the queue with
+    /// another type, the header `x-stream-offset` of the first delivery counts too. If that
     /// delivery arrives during this call, the channel closes. A stream of 3.10 then ends the connection.
     ///
     /// # Cancel safety

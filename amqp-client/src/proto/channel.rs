@@ -20,7 +20,7 @@ use super::event::Events;
 use super::ids::{ChannelId, PublishSeq, RequestId};
 use super::publication;
 use super::publishes::{ConfirmStatus, PublishData, Publishes, Report};
-use super::queue_types::{IsQuorum, QueueTypes};
+use super::queue_types::{KnownType, QueueTypes};
 use super::rpc::{Abandoned, Deadline, Rpc, RpcQueue};
 use super::sent::{Refusable, Sent};
 use super::transaction::Transaction;
@@ -289,9 +289,9 @@ impl<P: PublishData> Channel<P> {
         declare: &queue::Declare<'_>,
         shared: &mut Shared<P>,
     ) {
-        let is_quorum: IsQuorum = IsQuorum::after(declare);
+        let queue_type: KnownType = KnownType::after(declare);
         let mut rpc: Rpc = self.rpc(Some(request), declare);
-        rpc.declares = (is_quorum == IsQuorum::Yes || !declare.passive).then_some(is_quorum);
+        rpc.declares = (queue_type == KnownType::Quorum || !declare.passive).then_some(queue_type);
         self.queue(rpc, shared);
     }
 

@@ -20,9 +20,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use amqp_codec::{ShortStr, basic};
 
-use super::delivery::{Recipient, STREAM_OFFSET};
+use super::delivery::{Delivery, Recipient, STREAM_OFFSET};
 use super::ids::ConsumerId;
-use super::queue_types::IsQuorum;
+use super::queue_types::KnownType;
 
 /// So many ended consumers are remembered. Each end takes a round trip, and RabbitMQ's late frames
 /// arrive within the next one.
@@ -40,7 +40,8 @@ pub(super) struct Consumers {
 pub(super) struct Consumer {
     life: Life,
     pub(super) needs_acks: bool,
-    pub(super) source: Source,
+    /// Its arguments or the declaration tell, or else the headers of its first delivery.
+    pub(super) queue_type: KnownType,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,16 +63,6 @@ pub(super) enum Trigger {
     CancelOk,
 }
 
-/// What a consumer reads. Its arguments or the declaration tell, or else its first delivery.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Source {
-    Unknown,
-    /// A classic queue, or a quorum queue that has not shown itself.
-    Queue,
-    QuorumQueue,
-    Stream,
-}
-
 impl Life {
     fn next(self, trigger: Trigger) -> Life {
         match (self, trigger) {
@@ -90,15 +81,16 @@ impl Consumer {
     pub(super) fn new(
         consume: &basic::Consume<'_>,
         id: Option<ConsumerId>,
-        is_quorum: IsQuorum,
+        declared: KnownType,
     ) -> Self {
         Consumer {
             life: Life::Starting(id),
             needs_acks: !consume.no_ack,
-            source: match consume.arguments.get(STREAM_OFFSET) {
-                Some(_) => Source::Stream,
-                None if is_quorum == IsQuorum::Yes => Source::QuorumQueue,
-                None => Source::Unknown,
+            queue_type: match declared {
+                _ if consume.arguments.contains_key(STREAM_OFFSET) => KnownType::Stream,
+                // Until its first delivery, basic.recover is harmless and is not refused.
+                KnownType::Stream => KnownType::Unknown,
+                declared => declared,
             },
         }
     }
@@ -124,7 +116,7 @@ impl Consumer {
             Life::Starting(_) => Recipient::Undecided,
             Life::Active(id) => Recipient::Consumer {
                 id,
-                is_first: self.source == Source::Unknown,
+                is_first: self.queue_type == KnownType::Unknown,
             },
             Life::Cancelling | Life::Ended => Recipient::Nobody,
         }
@@ -168,20 +160,34 @@ impl Consumers {
         Some(consumer)
     }
 
-    pub(super) fn set_source(&mut self, id: ConsumerId, source: Source) {
-        if let Some((_, consumer)) = self.find(id) {
-            consumer.source = source;
-        }
+    /// Returns the type of a consumer's queue. If that is unknown, this delivery decides it.
+    pub(super) fn learn_type(&mut self, id: ConsumerId, delivery: &Delivery) -> Option<KnownType> {
+        let (_, consumer) = self.find(id)?;
+        consumer.queue_type = match consumer.queue_type {
+            KnownType::Unknown if consumer.needs_acks && delivery.may_be_from_stream() => {
+                KnownType::Stream
+            }
+            KnownType::Unknown if delivery.is_from_quorum_queue() => KnownType::Quorum,
+            KnownType::Unknown => KnownType::ClassicOrQuorum,
+            known => known,
+        };
+        Some(consumer.queue_type)
     }
 
-    pub(super) fn reads_a_stream(&self, id: ConsumerId) -> bool {
-        let mut consumers = self.by_tag.values();
-        consumers.any(|consumer| consumer.id() == Some(id) && consumer.source == Source::Stream)
+    /// Any publisher can set the header of a stream, so it counts only if a consumer of the channel
+    /// may read one. That includes the ended consumers, and those that are no longer remembered.
+    pub(super) fn may_be_from_stream(&self, delivery: &Delivery) -> bool {
+        let ended = self.ended.iter().map(|(_, consumer)| consumer);
+        let mut all = self.by_tag.values().chain(ended);
+        let may_read_one = |consumer: &Consumer| {
+            matches!(consumer.queue_type, KnownType::Stream | KnownType::Unknown)
+        };
+        delivery.may_be_from_stream() && (self.ended.len() == MAX_ENDED || all.any(may_read_one))
     }
 
     pub(super) fn any_reads_a_stream(&self) -> bool {
         let mut consumers = self.by_tag.values();
-        consumers.any(|consumer| consumer.source == Source::Stream)
+        consumers.any(|consumer| consumer.queue_type == KnownType::Stream)
     }
 
     fn find(&mut self, id: ConsumerId) -> Option<(&ShortStr<'static>, &mut Consumer)> {

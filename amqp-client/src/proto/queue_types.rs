@@ -9,43 +9,51 @@ use crate::declare::{QueueType, checked};
 /// Beyond this number, the type of some queue becomes unknown again.
 const MAX_QUEUES: usize = 4096;
 
-/// Whether a queue is a quorum queue. A later variant calls for more care than an earlier one.
+/// What is known about the type of a queue. With a later variant, settlements need more care.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(super) enum IsQuorum {
+pub(super) enum KnownType {
     #[default]
-    No,
+    Classic,
+    Stream,
+    ClassicOrQuorum,
     Unknown,
-    Yes,
+    Quorum,
 }
 
-impl IsQuorum {
+impl KnownType {
     /// What holds if the broker accepts this declaration.
-    pub(super) fn after(declare: &queue::Declare<'_>) -> IsQuorum {
+    pub(super) fn after(declare: &queue::Declare<'_>) -> KnownType {
         match checked::queue_type(declare) {
-            Some(QueueType::Quorum) => IsQuorum::Yes,
-            // The broker does not check a passive one, and a wrong `No` could cost acks.
-            Some(_) if !declare.passive => IsQuorum::No,
-            Some(_) | None => IsQuorum::Unknown,
+            Some(QueueType::Quorum) => KnownType::Quorum,
+            // The broker does not check a passive one, and a wrong type could cost acks.
+            Some(QueueType::Classic) if !declare.passive => KnownType::Classic,
+            Some(QueueType::Stream) if !declare.passive => KnownType::Stream,
+            Some(_) | None => KnownType::Unknown,
         }
+    }
+
+    #[inline]
+    pub(super) fn may_be_quorum(self) -> bool {
+        !matches!(self, KnownType::Classic | KnownType::Stream)
     }
 }
 
 #[derive(Debug, Default)]
-pub(super) struct QueueTypes(BTreeMap<ShortStr<'static>, IsQuorum>);
+pub(super) struct QueueTypes(BTreeMap<ShortStr<'static>, KnownType>);
 
 impl QueueTypes {
-    pub(super) fn get(&self, queue: &ShortStr<'_>) -> Option<IsQuorum> {
+    pub(super) fn get(&self, queue: &ShortStr<'_>) -> Option<KnownType> {
         self.0.get(queue.as_bytes()).copied()
     }
 
-    pub(super) fn is_quorum(&self, queue: &ShortStr<'_>) -> IsQuorum {
-        self.get(queue).unwrap_or(IsQuorum::Unknown)
+    pub(super) fn type_of(&self, queue: &ShortStr<'_>) -> KnownType {
+        self.get(queue).unwrap_or(KnownType::Unknown)
     }
 
-    pub(super) fn set(&mut self, queue: &ShortStr<'_>, is_quorum: IsQuorum) {
+    pub(super) fn set(&mut self, queue: &ShortStr<'_>, queue_type: KnownType) {
         if self.0.len() == MAX_QUEUES && self.get(queue).is_none() {
             self.0.pop_first();
         }
-        self.0.insert(queue.clone().into_owned(), is_quorum);
+        self.0.insert(queue.clone().into_owned(), queue_type);
     }
 }

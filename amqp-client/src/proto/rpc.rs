@@ -10,9 +10,9 @@ use std::time::Instant;
 
 use amqp_codec::{MethodId, ShortStr};
 
-use super::consumers::{Consumer, Source, Trigger};
+use super::consumers::{Consumer, Trigger};
 use super::ids::{ConsumerId, RequestId};
-use super::queue_types::IsQuorum;
+use super::queue_types::KnownType;
 
 /// The most gets that wait for their replies at a time. Their frames count towards the limit for a
 /// peer that does not read.
@@ -42,7 +42,7 @@ pub(super) struct Rpc {
     /// The consumer that a basic.consume starts.
     pub(super) consumer: Option<Consumer>,
     /// What the reply to a queue.declare proves about its queue.
-    pub(super) declares: Option<IsQuorum>,
+    pub(super) declares: Option<KnownType>,
     pub(super) position: Position,
     /// The encoded method frame. Empty once it is sent.
     pub(super) frame: Vec<u8>,
@@ -259,7 +259,7 @@ impl RpcQueue {
 
     pub(super) fn starts_a_stream_consumer(&self) -> bool {
         let mut consumers = self.queue.iter().filter_map(|rpc| rpc.consumer);
-        consumers.any(|consumer| consumer.source == Source::Stream)
+        consumers.any(|consumer| consumer.queue_type == KnownType::Stream)
     }
 
     /// The number of commits and rollbacks without a reply.

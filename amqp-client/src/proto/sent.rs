@@ -20,7 +20,7 @@ use amqp_codec::{MethodId, ShortStr};
 use super::after;
 use super::brokers::Behaviour;
 use super::delivery::Settle;
-use super::queue_types::{IsQuorum, QueueTypes};
+use super::queue_types::{KnownType, QueueTypes};
 use crate::message::Publication;
 
 /// A channel holds back settlements while so many of its commands for the queue are pending.
@@ -46,8 +46,8 @@ pub(super) struct Sent {
 
     /// The queues that the channel has read, and that may be quorum queues.
     queues: QueueTypes,
-    /// Whether any queue that the channel has read is a quorum queue.
-    reads_quorum: IsQuorum,
+    /// Of the queues that the channel has read, the type that needs the most care.
+    type_read: KnownType,
     /// The calls that have settled deliveries. Acks count one by one even if they are joined,
     /// because the broker makes a command for each consumer.
     settled: u64,
@@ -92,10 +92,10 @@ impl Sent {
     }
 
     /// Records that the channel consumes from a queue, or gets a message from it.
-    pub(super) fn read_from(&mut self, queue: &ShortStr<'_>, is_quorum: IsQuorum) {
-        self.reads_quorum = self.reads_quorum.max(is_quorum);
-        if is_quorum != IsQuorum::No {
-            self.queues.set(queue, is_quorum);
+    pub(super) fn read_from(&mut self, queue: &ShortStr<'_>, queue_type: KnownType) {
+        self.type_read = self.type_read.max(queue_type);
+        if queue_type.may_be_quorum() {
+            self.queues.set(queue, queue_type);
         }
     }
 
@@ -113,7 +113,7 @@ impl Sent {
 
     #[inline]
     pub(super) fn publish(&mut self, publication: &Publication) {
-        if self.reads_quorum != IsQuorum::No && self.may_reach_a_queue(publication) {
+        if self.type_read.may_be_quorum() && self.may_reach_a_queue(publication) {
             self.published = self.published.saturating_add(1);
         }
     }
@@ -123,7 +123,7 @@ impl Sent {
     fn may_reach_a_queue(&self, publication: &Publication) -> bool {
         match publication.exchange.is_empty() {
             true => self.queues.get(&publication.routing_key).is_some(),
-            false => self.reads_quorum == IsQuorum::Yes,
+            false => self.type_read == KnownType::Quorum,
         }
     }
 
@@ -160,7 +160,7 @@ impl Sent {
 
     /// `prefetch` is the limit of the channel's last consumer, or 0 for none.
     pub(super) fn quorum_consumer_ended(&mut self, prefetch: u16) {
-        self.reads_quorum = IsQuorum::Yes;
+        self.type_read = KnownType::Quorum;
         self.may_return_many |= prefetch == 0 || u64::from(prefetch) > NEVER_HELD_BACK;
     }
 
@@ -186,7 +186,7 @@ impl Sent {
 
     /// Whether a quorum queue may still have to get a settlement beyond the first `earlier` ones.
     fn needs_any_after(&self, earlier: u64) -> bool {
-        self.reads_quorum != IsQuorum::No && self.settled.saturating_sub(self.dispensable) > earlier
+        self.type_read.may_be_quorum() && self.settled.saturating_sub(self.dispensable) > earlier
     }
 
     /// Whether the commands beyond the first `earlier` settlements can reach the broker's limit.

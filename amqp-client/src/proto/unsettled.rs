@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::consumers::Consumers;
 use super::delivery::Delivery;
 use super::tags::TagRing;
 use crate::error::Violation;
@@ -103,7 +104,7 @@ impl Unsettled {
         self.tags.restore(tag, ());
     }
 
-    pub(super) fn note_if_too_large(&mut self, delivery: &Delivery) {
+    pub(super) fn note_if_too_large(&mut self, delivery: &Delivery, consumers: &Consumers) {
         if !delivery.is_too_large() || !delivery.tag().needs_ack {
             return;
         }
@@ -112,7 +113,7 @@ impl Unsettled {
             self.too_large.retain(|tag| self.tags.contains(*tag));
         }
         self.too_large.insert(delivery.tag().number());
-        if delivery.may_be_from_stream() {
+        if consumers.may_be_from_stream(delivery) {
             self.note_stream();
         }
     }

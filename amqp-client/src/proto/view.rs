@@ -11,7 +11,7 @@ use super::channel::{Channel, Mode, Select, Shared};
 use super::delivery::{Delivery, DeliveryTag, Settle};
 use super::ids::{ChannelId, ConsumerId, RequestId};
 use super::publishes::PublishData;
-use super::queue_types::IsQuorum;
+use super::queue_types::KnownType;
 use crate::config::ConfirmOptions;
 use crate::error::{CloseCause, Closed, UsageError};
 
@@ -270,7 +270,7 @@ impl<P: PublishData> ChannelView<'_, P> {
 
     /// Records the type of a queue that no reply on this connection has shown.
     pub(crate) fn note_quorum_queue(&mut self, queue: &ShortStr<'_>) {
-        self.shared.queue_types.set(queue, IsQuorum::Yes);
+        self.shared.queue_types.set(queue, KnownType::Quorum);
     }
 
     /// The number of deliveries that have arrived and are not settled.
@@ -323,9 +323,10 @@ impl<P: PublishData> ChannelView<'_, P> {
 
     /// Requeues a delivery that the program has dropped. Does nothing if the delivery is already settled.
     ///
-    /// A message from a stream (recognised by its `x-stream-offset` header) is not requeued, and stays unsettled until
-    /// the channel closes. RabbitMQ before 4.0 ends the connection if such a message is requeued, and a stream keeps
-    /// its messages anyway.
+    /// A message from a stream is not requeued, and stays unsettled until the channel closes.
+    /// RabbitMQ before 4.0 ends the connection if such a message is requeued, and a stream keeps its
+    /// messages anyway. The header `x-stream-offset` marks it, unless all consumers of the channel
+    /// are known to read other types of queue.
     pub fn requeue_dropped(&mut self, delivery: &Delivery) {
         if self.check_open().is_ok() && delivery.tag().channel == self.channel.id {
             self.channel.requeue_dropped(delivery, self.shared);

@@ -11,7 +11,7 @@ use crate::proto::delivery::Delivery;
 use crate::proto::delivery::Settle;
 use crate::proto::ids::{ConsumerId, RequestId};
 use crate::proto::publishes::PublishData;
-use crate::proto::queue_types::IsQuorum;
+use crate::proto::queue_types::KnownType;
 use crate::proto::rpc::Rpc;
 
 impl<P: PublishData> Channel<P> {
@@ -35,11 +35,11 @@ impl<P: PublishData> Channel<P> {
         id: Option<ConsumerId>,
         shared: &Shared<P>,
     ) -> Consumer {
-        let is_quorum: IsQuorum = shared.queue_types.is_quorum(&consume.queue);
+        let queue_type: KnownType = shared.queue_types.type_of(&consume.queue);
         if !consume.no_ack {
-            self.sent.read_from(&consume.queue, is_quorum);
+            self.sent.read_from(&consume.queue, queue_type);
         }
-        Consumer::new(consume, id, is_quorum)
+        Consumer::new(consume, id, queue_type)
     }
 
     fn consume_rpc(
@@ -139,8 +139,8 @@ impl<P: PublishData> Channel<P> {
         get: &basic::Get<'_>,
         shared: &mut Shared<P>,
     ) {
-        let is_quorum: IsQuorum = shared.queue_types.is_quorum(&get.queue);
-        self.sent.read_from(&get.queue, is_quorum);
+        let queue_type: KnownType = shared.queue_types.type_of(&get.queue);
+        self.sent.read_from(&get.queue, queue_type);
         let mut rpc: Rpc = self.rpc(Some(request), get);
         rpc.no_ack = get.no_ack;
         self.queue(rpc, shared);
@@ -284,7 +284,9 @@ impl<P: PublishData> Channel<P> {
         let can_join = !matches!(self.mode, Mode::Tx(_))
             && self.joinable_below() > 0
             && self.unsettled.iter().take(unread.len()).eq(tags)
-            && !unread.iter().any(Delivery::may_be_from_stream);
+            && !unread
+                .iter()
+                .any(|delivery| self.consumers.may_be_from_stream(delivery));
         match unread {
             [_, .., last] if can_join => {
                 self.settle(

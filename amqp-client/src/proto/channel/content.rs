@@ -225,7 +225,7 @@ impl<P: PublishData> Channel<P> {
         }
         self.unsettled.settle(tag, false, |_| {});
         // RabbitMQ before 4.0 closes the connection (540) if the client nacks a message from a stream.
-        let should_requeue = !delivery.may_be_from_stream();
+        let should_requeue = !self.consumers.may_be_from_stream(delivery);
         match should_requeue {
             true => self.requeue(tag, shared),
             false => {

@@ -5,11 +5,12 @@ use amqp_codec::{Method, ReplyCode, ShortStr, basic};
 use super::life::Past;
 use super::{Channel, Shared};
 use crate::error::{CloseCause, Violation};
-use crate::proto::consumers::{Consumer, Source};
+use crate::proto::consumers::Consumer;
 use crate::proto::delivery::{Delivery, Recipient};
 use crate::proto::event::Event;
 use crate::proto::ids::ConsumerId;
 use crate::proto::publishes::PublishData;
+use crate::proto::queue_types::KnownType;
 use crate::proto::rpc::{Deadline, Rpc};
 
 /// What has arrived before a consume-ok, and may belong to that consumer.
@@ -99,9 +100,7 @@ impl<P: PublishData> Channel<P> {
             {
                 shared.events.delivered(id, delivery);
             }
-            Recipient::Consumer { id, is_first } => {
-                self.deliver_with_care(id, is_first, delivery, shared)
-            }
+            Recipient::Consumer { id, .. } => self.deliver_with_care(id, delivery, shared),
             Recipient::Undecided => self.keep_early(delivery, shared),
             Recipient::Nobody => {
                 if self.requeue_dropped(&delivery, shared) {
@@ -114,28 +113,14 @@ impl<P: PublishData> Channel<P> {
 
     /// Handles the first delivery of a consumer, or one that arrives before recover-ok.
     #[cold]
-    fn deliver_with_care(
-        &mut self,
-        id: ConsumerId,
-        is_first: bool,
-        delivery: Delivery,
-        shared: &mut Shared<P>,
-    ) {
+    fn deliver_with_care(&mut self, id: ConsumerId, delivery: Delivery, shared: &mut Shared<P>) {
         let needs_ack: bool = delivery.tag().needs_ack;
-        if is_first {
-            let is_stream: bool = needs_ack && delivery.may_be_from_stream();
-            let source: Source = match is_stream {
-                true => Source::Stream,
-                false if delivery.is_from_quorum_queue() => Source::QuorumQueue,
-                false => Source::Queue,
-            };
-            self.consumers.set_source(id, source);
-        }
+        let queue_type: Option<KnownType> = self.consumers.learn_type(id, &delivery);
         // After recover-ok, a queue delivers the message again. A stream does not, and nothing tells
         // whether its tag is still valid.
         if !needs_ack || !self.unsettled.is_recovering() {
             shared.events.delivered(id, delivery);
-        } else if shared.broker.recover_skips_streams && self.consumers.reads_a_stream(id) {
+        } else if shared.broker.recover_skips_streams && queue_type == Some(KnownType::Stream) {
             self.close_because(
                 ReplyCode::PRECONDITION_FAILED,
                 CloseCause::RecoverOnStream,
@@ -219,7 +204,7 @@ impl<P: PublishData> Channel<P> {
             if needs_ack {
                 delivery.require_ack();
                 self.unsettled.insert_overtaken(delivery.tag().number())?;
-                self.unsettled.note_if_too_large(&delivery);
+                self.unsettled.note_if_too_large(&delivery, &self.consumers);
             } else if !is_own {
                 // Another broker may have meant the new consumer, so no later ack may cover it.
                 self.unsettled.lose_track();
@@ -297,10 +282,10 @@ impl<P: PublishData> Channel<P> {
     fn end_consumer(&mut self, tag: &ShortStr<'_>) -> Option<ConsumerId> {
         let consumer: Consumer = self.consumers.end(tag.as_bytes())?;
         let prefetch: u16 = self.prefetch.unwrap_or(0);
-        match consumer.source {
-            Source::Stream => self.unsettled.note_stream(),
-            Source::QuorumQueue => self.sent.quorum_consumer_ended(prefetch),
-            Source::Unknown | Source::Queue => {}
+        match consumer.queue_type {
+            KnownType::Stream => self.unsettled.note_stream(),
+            KnownType::Quorum => self.sent.quorum_consumer_ended(prefetch),
+            KnownType::Unknown | KnownType::Classic | KnownType::ClassicOrQuorum => {}
         }
         consumer.id()
     }

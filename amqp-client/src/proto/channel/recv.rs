@@ -190,8 +190,8 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
         let rpc = self.take_answered_rpc(method.id())?;
-        if let (Some(is_quorum), Method::QueueDeclareOk(ok)) = (rpc.declares, method) {
-            shared.queue_types.set(&ok.queue, is_quorum);
+        if let (Some(queue_type), Method::QueueDeclareOk(ok)) = (rpc.declares, method) {
+            shared.queue_types.set(&ok.queue, queue_type);
         }
         self.reply_as_is(&rpc, method, shared);
         Ok(())

@@ -46,7 +46,7 @@ impl<P: PublishData> Channel<P> {
         self.missing_body_bytes = announced.body_size;
 
         let delivery = Delivery::too_large(self.id, &content, announced.body_size);
-        self.unsettled.note_if_too_large(&delivery);
+        self.unsettled.note_if_too_large(&delivery, &self.consumers);
         match head.origin {
             Origin::Consumer(recipient) => self.deliver(recipient, delivery, shared),
             Origin::Get { message_count } => self.recv_get_content(delivery, message_count, shared),

@@ -1,5 +1,7 @@
 //! The beginnings and ends of consumers: frames that come early, late or twice.
 
+use amqp_codec::queue;
+
 use super::*;
 
 impl Wire {
@@ -181,6 +183,26 @@ fn late_deliveries_without_acks_are_not_requeued() {
     session.feed(wire().deliver(1, "c", 2));
     session.feed(consume_ok("c").deliver(1, "c", 3));
     session.expect(&["1 basic.consume"], &["delivery 3", "ok"]);
+}
+
+#[test]
+fn a_declared_type_outranks_the_header_of_a_stream() {
+    for queue_type in ["classic", "quorum"] {
+        let (mut session, id) = Session::on(RABBITMQ);
+        let declare = queue::Declare {
+            arguments: table! { "x-queue-type" => queue_type },
+            ..Default::default()
+        };
+        session.call(id, declare);
+        session.feed(wire().method(1, queue::DeclareOk::default()));
+        session.consume(id, "c").unwrap();
+        session.feed(consume_ok("c"));
+        session.expect(&["1 queue.declare", "1 basic.consume"], &["ok", "ok"]);
+        let delivery = session.delivery(wire().streamed("c", 1));
+        session.view(id).requeue_dropped(&delivery);
+        session.expect(&["1 basic.nack 1 requeue"], &[]);
+        assert_eq!(session.recover(id), Ok(()));
+    }
 }
 
 #[test]

@@ -9,7 +9,7 @@ use crate::proto::channel::Mode;
 use crate::proto::delivery::{DeliveryTag, Settle};
 use crate::proto::ids::RequestId;
 use crate::proto::publishes::PublishData;
-use crate::proto::queue_types::IsQuorum;
+use crate::proto::queue_types::KnownType;
 
 impl<P: PublishData> ChannelView<'_, P> {
     /// Sends a method that has a reply, as soon as all earlier ones on the channel have been answered. The reply arrives
@@ -123,7 +123,9 @@ impl<P: PublishData> ChannelView<'_, P> {
                 };
                 self.channel.recover(&recover, self.shared);
             }
-            Some(Method::QueueDeclare(declare)) if IsQuorum::after(&declare) == IsQuorum::Yes => {
+            Some(Method::QueueDeclare(declare))
+                if KnownType::after(&declare) == KnownType::Quorum =>
+            {
                 self.note_quorum_queue(&declare.queue);
                 self.channel.send(method, self.shared);
             }
