@@ -12,16 +12,17 @@ pub(crate) enum Reason {
     KeptByLostNode,
 }
 
-/// The usual share of the seeds for each reason. A reason that is not listed must not occur.
+/// The usual share of the seeds for each reason, on the version of RabbitMQ where it is highest. A
+/// reason that is not listed must not occur.
 pub(crate) type Shares = &'static [(Reason, f64)];
 
 pub(crate) const ON_CHANNELS: Shares =
-    &[(Reason::InternalError, 0.12), (Reason::ResourceError, 0.03)];
+    &[(Reason::InternalError, 0.12), (Reason::ResourceError, 0.05)];
 
 pub(crate) const ON_CLIENT: Shares = &[
-    (Reason::InternalError, 0.03),
+    (Reason::InternalError, 0.05),
     (Reason::ResourceError, RARE),
-    (Reason::ConsumerNotCancelled, 0.015),
+    (Reason::ConsumerNotCancelled, 0.03),
     (Reason::PauseTooShort, RARE),
 ];
 
