@@ -331,9 +331,11 @@ impl<P: PublishData> Publishes<P> {
             self.confirm_or_hold(tag, multiple, kind, hold, report);
         } else if multiple || self.open.first() == Some(tag) {
             // For the oldest publish, a confirm has the same effect with or without `multiple`.
-            self.open.remove_through_in_place(tag, |seq, entry| {
-                self.outcomes.confirm(seq, entry, kind, report);
-            });
+            self.open.remove_through_in_place(
+                tag,
+                #[inline(always)]
+                |seq, entry| self.outcomes.confirm(seq, entry, kind, report),
+            );
         } else {
             let mut entry = self.open.remove(tag);
             self.outcomes.confirm(tag, &mut entry, kind, report);
