@@ -73,7 +73,7 @@ pub(super) enum Refusable {
     Publishes,
     /// A settlement, the lack of one, or an answer to a method of the broker.
     Responses,
-    /// A method of the program that has no reply. Its refusal can look like that of a later request.
+    /// A no-wait method of the program. Its refusal can look like that of a later request.
     NoWaitMethods,
 }
 

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | a request | the reply to the one before it | `RpcQueue` |
 //! | a publish, a no-wait method | the requests before it to be sent | [`Deferred`] |
-//! | any method without a reply | the reply to a commit or rollback | [`Deferred`] |
+//! | an ack, an answer, a no-wait method | the reply to a commit or rollback | [`Deferred`] |
 //! | single acks | the next write or frame, to be joined | `Acks` |
 //! | all, once they are in order | the end of a large body | `Backlog` |
 //!
