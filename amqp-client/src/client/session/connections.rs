@@ -339,18 +339,16 @@ impl Connections {
         while let Ok(pool) = timeout_at(until, self.pool(route)).await {
             let pool = pool.ok_or_else(|| self.why_closed())?;
             let is_suspect = suspect.is_some_and(|it| self.quarantine.contains(&it));
-            let FailedCall {
-                error,
-                may_be_cause,
-            } = match act(pool.clone()).await {
+            let failed: FailedCall = match act(pool.clone()).await {
                 Ok(done) => {
                     pool.note_use();
                     return Ok(done);
                 }
                 Err(failed) => failed.into(),
             };
+            let error: Error = failed.error;
             let is_lost = !pool.connection.is_open();
-            let culprit = suspect.filter(|_| is_lost && may_be_cause);
+            let culprit = suspect.filter(|_| is_lost && failed.may_be_cause);
             let delay = match ErrorClass::of(&error) {
                 _ if is_lost && culprit.is_none() => quick.next(),
                 ErrorClass::Unavailable | ErrorClass::Expired => {

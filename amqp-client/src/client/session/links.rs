@@ -67,9 +67,7 @@ impl Session {
 
     /// The pools on which messages may be published.
     pub(in crate::client) fn publishing_pools(&self) -> impl Iterator<Item = Arc<Pool>> + use<> {
-        [Some(self.main.clone()), self.second.pool()]
-            .into_iter()
-            .flatten()
+        std::iter::once(self.main.clone()).chain(self.second.pool())
     }
 
     /// Opens no more connections. Returns the second and the spare one.

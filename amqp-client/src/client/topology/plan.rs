@@ -307,14 +307,12 @@ impl Plan {
     /// The items that the broker may lack. Until calls are admitted, only those that have failed.
     pub(super) fn not_restored(&self) -> Vec<Arc<Item>> {
         let is_open = self.link.state == LinkState::Open;
-        let keys = self
-            .repairs
+        self.repairs
             .iter()
-            .filter(|(_, repair)| repair.has_failed || is_open && !repair.is_precaution);
-        let mut keys: Vec<&Key> = keys.map(|(key, _)| key).collect();
-        keys.sort_unstable();
-        let nodes = keys.into_iter().filter_map(|key| self.record.get(key));
-        nodes.map(|node| node.item.clone()).collect()
+            .filter(|(_, repair)| repair.has_failed || is_open && !repair.is_precaution)
+            .filter_map(|(key, _)| self.record.get(key))
+            .map(|node| node.item.clone())
+            .collect()
     }
 
     pub(super) fn forget(&mut self, key: &Key) {

@@ -97,6 +97,10 @@ impl Record {
         self.get(key).map(|node| &*node.item)
     }
 
+    pub(super) fn is_stream(&self, queue: &Key) -> bool {
+        self.item(queue).is_some_and(Item::is_stream)
+    }
+
     /// Finds a queue by its name at the broker.
     pub(super) fn queue_named(&self, name: ShortStr<'static>) -> Option<Key> {
         let key = Key::Queue(name.clone());
@@ -162,8 +166,8 @@ impl Record {
     pub(super) fn assume(&mut self, bindings: Vec<Binding>) {
         for binding in bindings {
             let key: Key = Key::of_binding(&binding);
-            let is_stream = |queue: &Key| self.item(queue).is_some_and(Item::is_stream);
-            if key.queue().is_none_or(is_stream) && self.binding(&key).is_none() {
+            if key.queue().is_none_or(|queue| self.is_stream(queue)) && self.binding(&key).is_none()
+            {
                 self.index(&key);
                 self.note_stream(&key);
                 self.assumed.insert(key, Item::Binding(binding));
@@ -173,16 +177,10 @@ impl Record {
 
     /// Notes that an item is a stream or binds one, so that other messages need no lookup.
     fn note_stream(&mut self, key: &Key) {
-        if key
-            .queue()
-            .and_then(|queue| self.item(queue))
-            .is_some_and(Item::is_stream)
-        {
+        if key.queue().is_some_and(|queue| self.is_stream(queue)) {
             self.has_stream = true;
-            if let Some(outgoing) = key
-                .ends()
-                .first()
-                .and_then(|source| self.outgoing_mut(source))
+            if let Some(source) = key.ends().first()
+                && let Some(outgoing) = self.outgoing_mut(source)
             {
                 outgoing.has_stream = true;
             }
@@ -264,8 +262,7 @@ impl Record {
 
     fn is_auto_deleted(&self, exchange: &Key) -> bool {
         let is_from_it = |binding: &Key| binding.ends().first() == Some(exchange);
-        self.get(exchange)
-            .is_some_and(|it| it.item.is_auto_delete())
+        self.item(exchange).is_some_and(Item::is_auto_delete)
             && !self.bindings_of(exchange).any(is_from_it)
     }
 }

@@ -1,7 +1,6 @@
 //! Which messages get a channel that serves only one stream, on a broker with the behaviour
 //! `misnumbers_stream_messages`.
 
-use super::description::Item;
 use super::destinations::Destinations;
 use super::key::Key;
 use super::outgoing::Outgoing;
@@ -29,12 +28,11 @@ impl StreamRoute {
             return StreamRoute::default();
         }
         let destinations = Destinations::of(message, record);
-        let is_stream = |queue: &Key| record.item(queue).is_some_and(Item::is_stream);
         let queues: Vec<(&Key, Match)> = destinations
             .queues()
             .filter(|(_, found)| *found >= Match::Maybe)
             .collect();
-        if !queues.iter().any(|(queue, _)| is_stream(queue)) {
+        if !queues.iter().any(|(queue, _)| record.is_stream(queue)) {
             return StreamRoute::default();
         }
         let is_fanout: bool = Kind::of(&exchange, record, Purpose::Publish) == Kind::Fanout;
@@ -50,7 +48,7 @@ impl StreamRoute {
                 .items()
                 .filter(takes_all)
                 .filter_map(Key::queue)
-                .find(|queue| is_stream(queue)),
+                .find(|queue| record.is_stream(queue)),
         };
         StreamRoute {
             stream: stream

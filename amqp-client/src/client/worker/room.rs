@@ -14,10 +14,7 @@ use crate::error::Error;
 const ADDED_PROPERTIES: usize = 1024;
 
 pub(super) struct Room {
-    max_length: u64,
-    max_bytes: Option<u64>,
-    /// A classic queue counts only the bodies. A quorum queue also counts the properties.
-    is_classic: bool,
+    facts: QueueFacts,
     /// The messages and bytes that were given room since the queue was last empty.
     added: (u64, u64),
 }
@@ -25,10 +22,8 @@ pub(super) struct Room {
 impl Room {
     /// Returns `None` if the queue has no known limit, or refuses what does not fit.
     pub(super) fn of(facts: QueueFacts) -> Option<Room> {
-        (facts.is_limited() && !facts.rejects_publish).then(|| Room {
-            max_length: facts.max_length.unwrap_or(u64::MAX),
-            max_bytes: facts.max_length_bytes,
-            is_classic: facts.queue_type == Some(QueueType::Classic),
+        (facts.is_limited() && !facts.rejects_publish).then_some(Room {
+            facts,
             added: (0, 0),
         })
     }
@@ -54,20 +49,23 @@ impl Room {
     }
 
     fn take(&mut self, messages: &[Delivery], mut ready: u64, is_consumed: bool) -> usize {
+        let max_length: u64 = self.facts.max_length.unwrap_or(u64::MAX);
+        let max_bytes: Option<u64> = self.facts.max_length_bytes;
         if ready == 0 {
             self.added = (0, 0);
         }
         // The broker counts no bytes for its clients, so they are known only if every waiting message is one of ours.
-        if self.max_bytes.is_some() && ready > 0 && (is_consumed || ready != self.added.0) {
+        if max_bytes.is_some() && ready > 0 && (is_consumed || ready != self.added.0) {
             return 0;
         }
         let fits = |message: &&Delivery| {
-            let size: usize = match self.is_classic {
+            // A classic queue counts only the bodies. A quorum queue also counts the properties.
+            let size: usize = match self.facts.queue_type == Some(QueueType::Classic) {
                 true => message.body().len(),
                 false => message.size() + ADDED_PROPERTIES,
             };
             let bytes = self.added.1 + size as u64;
-            let fits = ready < self.max_length && self.max_bytes.is_none_or(|max| bytes <= max);
+            let fits = ready < max_length && max_bytes.is_none_or(|max| bytes <= max);
             if fits {
                 (ready, self.added) = (ready + 1, (self.added.0 + 1, bytes));
             }

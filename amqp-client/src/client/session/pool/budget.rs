@@ -232,11 +232,10 @@ impl ChannelBudget {
 
     /// The error for a caller who gets no channel, if the budget is the reason.
     pub(super) fn error(&self) -> Option<Error> {
-        let (allowed, refusal) = self.with(|state| {
-            state
-                .is_spent()
-                .then(|| (state.allowed, state.refusal.clone()))
-        })??;
+        let (allowed, refusal) = match &*self.state.lock() {
+            Some(state) if state.is_spent() => (state.allowed, state.refusal.clone()),
+            Some(_) | None => return None,
+        };
         let max: u16 = allowed.try_into().unwrap_or(u16::MAX);
         let text: String =
             format!("the broker's limit leaves no free channel (the client has {allowed})");

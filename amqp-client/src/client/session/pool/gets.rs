@@ -64,13 +64,9 @@ impl GetChannels {
         // Dropping a channel wakes tasks, so these outlive the lock.
         let mut open: Vec<Arc<GetChannel>> = Vec::new();
         let mut queues = self.0.lock();
-        open.extend(
-            queues
-                .get(queue)
-                .into_iter()
-                .flatten()
-                .filter_map(Weak::upgrade),
-        );
+        if let Some(channels) = queues.get(queue) {
+            open.extend(channels.iter().filter_map(Weak::upgrade));
+        }
         if let Some(least_busy) = open.iter().min_by_key(|channel| channel.calls())
             && (least_busy.calls() < CALLS_PER_CHANNEL || open.len() >= max_channels)
         {

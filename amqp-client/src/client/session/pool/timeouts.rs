@@ -67,12 +67,9 @@ impl Pool {
         shared: Opened<Lease>,
         routing_key: &ShortStr<'static>,
     ) -> Result<Opened<Lease>, Error> {
-        let Some(substitute) = shared
-            .substitute
-            .get()
-            .filter(|_| !shared.takes(routing_key))
-        else {
-            return Ok(shared);
+        let substitute: &Substitute = match shared.substitute.get() {
+            Some(substitute) if !shared.takes(routing_key) => substitute,
+            Some(_) | None => return Ok(shared),
         };
         let (pool, stream) = (self.clone(), shared.stream());
         let options: ConfirmOptions = shared.options().clone();

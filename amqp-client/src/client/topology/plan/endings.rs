@@ -162,18 +162,17 @@ impl Plan {
         {
             class = ErrorClass::Unavailable;
         }
+        let key: Key = step.key.clone();
         if is_lost {
-            let key: Key = step.key.clone();
             self.abandon(&key, now);
             return self.again(id, |_| {});
         }
         if class == ErrorClass::Gone && step.has_probe {
-            let key: Key = step.key.clone();
             self.note_vanished(&key);
             self.check(&key);
             return self.again(id, |_| {});
         }
-        let node = self.record.get_mut(&step.key);
+        let node = self.record.get_mut(&key);
         if class == ErrorClass::Gone
             && step.item.is_server_named()
             && node.is_some_and(|node| node.name.take().is_some())
