@@ -75,6 +75,15 @@ impl ErrorClass {
             None => ErrorClass::Refused,
         }
     }
+
+    pub(super) fn is_temporary(self) -> bool {
+        matches!(self, ErrorClass::Unavailable | ErrorClass::Expired)
+    }
+}
+
+/// Whether the broker, and not the client itself, has refused a call.
+pub(super) fn is_refusal(error: &Error) -> bool {
+    error.closed().map(ErrorClass::of_close) == Some(ErrorClass::Refused)
 }
 
 /// Whether an unanswered `method` can be the reason why the broker has closed a connection. `queue` is the queue that

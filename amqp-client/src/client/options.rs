@@ -1,6 +1,5 @@
 mod credentials;
 
-use std::convert::Infallible;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -39,11 +38,11 @@ pub struct ClientOptions {
     open: Arc<OpenFn>,
     /// Whether `open` is the application's, which may fetch a secret for each connection.
     has_own_open: bool,
-    provider: Option<Provider>,
+    pub(super) provider: Option<Provider>,
     separate_connections: bool,
     in_order: bool,
-    checks_full_queues: bool,
-    first_connect: Duration,
+    pub(super) checks_full_queues: bool,
+    pub(super) first_connect: Duration,
     backoff: Backoff,
     give_up_consuming: Duration,
     events: broadcast::Sender<ClientEvent>,
@@ -272,31 +271,18 @@ impl ClientOptions {
             self.open.clone(),
             connect.deadlines.connect.saturating_mul(2),
         );
-        let opening = user_code::run(async move { Ok::<_, Infallible>(open(login).await) });
+        let opening = user_code::run(async move { open(login).await });
         let late = |_| Error::timeout(Operation::Connect, time_limit);
-        let opened = timeout(time_limit, opening).await.map_err(late)?;
         Ok(Link {
-            connection: opened.map_err(Error::other)??,
+            connection: timeout(time_limit, opening).await.map_err(late)??,
             connect,
             expires,
         })
     }
 
-    pub(super) fn provider(&self) -> Option<&Provider> {
-        self.provider.as_ref()
-    }
-
     #[inline]
     pub(super) fn publishes_separately(&self) -> bool {
         self.separate_connections
-    }
-
-    pub(super) fn checks_full_queues(&self) -> bool {
-        self.checks_full_queues
-    }
-
-    pub(super) fn first_connect_limit(&self) -> Duration {
-        self.first_connect
     }
 
     pub(super) fn connect_backoff(&self) -> Backoff {

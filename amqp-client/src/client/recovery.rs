@@ -28,7 +28,7 @@ use crate::error::Error;
 /// # Errors
 /// Returns the error of the last attempt. Does not retry after a [mistake](is_mistake).
 pub(super) async fn connect_first(options: &ClientOptions) -> Result<Link, Error> {
-    let limit = options.first_connect_limit();
+    let limit = options.first_connect;
     if limit.is_zero() {
         return options.attempt(options.next_addresses()).await;
     }

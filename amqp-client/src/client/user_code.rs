@@ -1,7 +1,6 @@
 //! Runs application code that may panic.
 
 use std::any::Any;
-use std::fmt::Display;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
@@ -10,22 +9,19 @@ use std::task::Poll;
 use tokio::task::JoinSet;
 use tracing::Instrument;
 
-/// Runs an application future in its own task. If the future fails or panics, returns the error as text.
-pub(super) async fn run<T, E>(
-    future: impl Future<Output = Result<T, E>> + Send + 'static,
-) -> Result<T, String>
-where
-    T: Send + 'static,
-    E: Display + Send + 'static,
-{
+use crate::error::Error;
+
+/// Runs an application future in its own task. Returns a panic as an error.
+pub(super) async fn run<T: Send + 'static>(
+    future: impl Future<Output = Result<T, Error>> + Send + 'static,
+) -> Result<T, Error> {
     // A `JoinSet` reports a panic in the task, and aborts the task when the `JoinSet` is dropped.
     let mut running = JoinSet::new();
-    let future = async { future.await.map_err(|error| error.to_string()) };
     running.spawn(future.in_current_span());
     match running.join_next().await {
         Some(Ok(result)) => result,
-        Some(Err(error)) => Err(error.to_string()),
-        None => Err("the task was not started".to_owned()),
+        Some(Err(error)) => Err(Error::other(error.to_string())),
+        None => Err(Error::other("the task was not started")),
     }
 }
 

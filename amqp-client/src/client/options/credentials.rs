@@ -33,10 +33,9 @@ impl Provider {
         within: Duration,
     ) -> Result<(Secret, Instant), Error> {
         let (provide, asked) = (self.0.clone(), Instant::now());
-        let fetching = user_code::run(async move { Ok::<_, Infallible>(provide().await) });
+        let fetching = user_code::run(async move { provide().await });
         let late = |_| Error::other(format!("the secret provider took longer than {within:?}"));
-        let fetched = timeout(within, fetching).await.map_err(late)?;
-        let (secret, lifetime) = fetched.map_err(Error::other)??;
+        let (secret, lifetime) = timeout(within, fetching).await.map_err(late)??;
         Ok((secret, asked + lifetime.min(NEVER)))
     }
 

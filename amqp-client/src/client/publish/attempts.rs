@@ -10,7 +10,7 @@ use super::decision::{Decision, History, Missing, Neighbours, Policy, RetryPhase
 use super::failure::{FailureReason, NotSentReason};
 use super::state::PublishState;
 use crate::client::backoff::{Backoff, pause, spread};
-use crate::client::broker_errors::ErrorClass;
+use crate::client::broker_errors::is_refusal;
 use crate::client::session::quarantine::{Quarantine, Suspect};
 use crate::client::topology::key::Key;
 use crate::error::Error;
@@ -93,8 +93,7 @@ impl Attempts {
         publication: &Publication,
         error: Error,
     ) -> Result<(), FailureReason> {
-        let is_refused: bool =
-            error.closed().map(ErrorClass::of_close) == Some(ErrorClass::Refused);
+        let is_refused: bool = is_refusal(&error);
         let reason: FailureReason = client.why_no_channel(error);
         match is_refused {
             true => Err(reason),

@@ -74,7 +74,7 @@ impl Part {
             if queue.is_first_use {
                 tracing::warn!(queue = %OneLine(&queue.local), "a commit can lose messages if this queue fills up, because it has reject-publish: use a Publisher");
             }
-            if facts.is_limited() && client.connections.options.checks_full_queues() {
+            if facts.is_limited() && client.connections.options.checks_full_queues {
                 let entry = self.queues.entry(queue.local);
                 let (_, sizes) = entry.or_insert((facts, Sizes::default()));
                 sizes.add_message(&publication.message, facts);

@@ -90,7 +90,7 @@ pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires:
         }
     };
     let renew = async {
-        let Some((provider, expires)) = options.provider().zip(expires) else {
+        let Some((provider, expires)) = options.provider.as_ref().zip(expires) else {
             return std::future::pending().await;
         };
         let report = |error| {

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use crate::api::Consume;
 use crate::client::backoff::Backoff;
-use crate::client::broker_errors::ErrorClass;
+use crate::client::broker_errors::{ErrorClass, is_refusal};
 use crate::client::consume::state::ConsumeState;
 use crate::client::consume::stream::{self, IsStream};
 use crate::client::event::NotDeclared;
@@ -63,12 +63,7 @@ pub(super) async fn declare_patiently(
     queue: &QueueDeclare,
     role: Role,
 ) -> Result<Presence, Error> {
-    let may_pass = |error: &Error| {
-        matches!(
-            ErrorClass::of(error),
-            ErrorClass::Unavailable | ErrorClass::Expired
-        )
-    };
+    let may_pass = |error: &Error| ErrorClass::of(error).is_temporary();
     let mut backoff = Backoff::steady();
     loop {
         match declare(client, queue.clone(), role).await {
@@ -141,8 +136,4 @@ pub(in crate::client) fn missing(refusal: NotDeclared, remedy: &'static str) -> 
         remedy,
         source,
     })
-}
-
-fn is_refusal(error: &Error) -> bool {
-    error.closed().map(ErrorClass::of_close) == Some(ErrorClass::Refused)
 }

@@ -8,8 +8,8 @@ use tokio::time::Instant;
 
 use super::{Action, Effect, Link, Plan, Step};
 use crate::client::broker_errors::{
-    ErrorClass, bypasses_queue, differs, gone_kinds, is_down_or_silent, may_have_caused,
-    refuses_transient_queues,
+    ErrorClass, bypasses_queue, differs, gone_kinds, is_down_or_silent, is_refusal,
+    may_have_caused, refuses_transient_queues,
 };
 use crate::client::event::{ClientEvent, NotDeclared};
 use crate::client::topology::job::JobEnding;
@@ -295,10 +295,7 @@ impl Plan {
         let repair = self.repairs.get_mut(&step.key)?;
         repair.is_queued = false;
         repair.is_unanswered = error.kind() == ErrorKind::Timeout;
-        repair.is_refused = !matches!(
-            ErrorClass::of(error),
-            ErrorClass::Unavailable | ErrorClass::Expired
-        );
+        repair.is_refused = !ErrorClass::of(error).is_temporary();
         let is_starting: bool = step.item.is_stream() && error.closed().is_some_and(bypasses_queue);
         // Another error does not show that the stream has started.
         if is_starting && (repair.starting_since.is_none() || !repair.has_failed) {
@@ -309,8 +306,7 @@ impl Plan {
             true => Effect::StillMissing(failure),
             false => Effect::Event(ClientEvent::NotRestored(Arc::new(failure))),
         });
-        let is_refused = error.closed().map(ErrorClass::of_close) == Some(ErrorClass::Refused);
-        let delay = match (step.is_trial, is_refused) {
+        let delay = match (step.is_trial, is_refusal(error)) {
             // Each attempt would cost the main connection.
             (true, true) if step.needs_main => None,
             (true, _) => Some(self.quarantine.delay(&step.suspect())),
@@ -335,19 +331,13 @@ impl Plan {
 
     /// Returns the recorded ends of a binding that may be gone, to judge by its error.
     fn missed_ends(&self, binding: &Key, error: &Error) -> Vec<Key> {
-        let Some(closed) = error
-            .closed()
-            .filter(|it| ErrorClass::of_close(it) == ErrorClass::Gone)
-        else {
-            return Vec::new();
+        let (queue, exchange) = match error.closed() {
+            Some(closed) if ErrorClass::of_close(closed) == ErrorClass::Gone => gone_kinds(closed),
+            Some(_) | None => return Vec::new(),
         };
-        let (queue, exchange) = gone_kinds(closed);
-        let may_be_gone = |end: &&Key| {
-            if end.queue().is_some() {
-                queue
-            } else {
-                exchange
-            }
+        let may_be_gone = |end: &&Key| match end.queue() {
+            Some(_) => queue,
+            None => exchange,
         };
         let ends = binding.ends().iter().filter(may_be_gone);
         ends.filter(|end| self.record.get(end).is_some())
