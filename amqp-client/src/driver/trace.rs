@@ -110,10 +110,8 @@ fn begin_publish(channel: u16, publication: &Publication) -> Option<Box<Enabled>
     if !tracing::enabled!(target: message_target!(), Level::DEBUG) {
         return None;
     }
-    let destination = Destination {
-        exchange,
-        routing_key,
-    };
+    let no_queue = ShortStr::default();
+    let destination = Destination::new(exchange, routing_key, &no_queue);
     let span = tracing::debug_span!(
         target: message_target!(),
         "publish",
@@ -239,24 +237,11 @@ const PROCESS_SPAN_LEVEL: Level = match cfg!(feature = "opentelemetry") {
 
 /// Creates the span for processing a delivery.
 pub(crate) fn process_span(delivery: &proto::Delivery, queue: &ShortStr<'_>) -> Span {
-    let span = delivery_span(delivery, queue);
-    #[cfg(feature = "opentelemetry")]
-    super::context::extract(delivery, &span);
-    span
-}
-
-fn delivery_span(delivery: &proto::Delivery, queue: &ShortStr<'_>) -> Span {
     let (exchange, routing_key) = (delivery.exchange(), delivery.routing_key());
-    let source = Source {
-        destination: Destination {
-            exchange: &exchange,
-            routing_key: &routing_key,
-        },
-        queue,
-    };
+    let source = Destination::new(&exchange, &routing_key, queue);
     let properties = delivery.properties();
     let id = |id| tracing::field::display(OneLine(id));
-    tracing::span!(
+    let span = tracing::span!(
         PROCESS_SPAN_LEVEL,
         "process",
         otel.name = name("process", &source),
@@ -274,7 +259,10 @@ fn delivery_span(delivery: &proto::Delivery, queue: &ShortStr<'_>) -> Span {
         channel = delivery.tag().channel().number,
         "error.type" = Empty,
         otel.status_code = Empty,
-    )
+    );
+    #[cfg(feature = "opentelemetry")]
+    super::context::extract(delivery, &span);
+    span
 }
 
 /// Creates the span for acking, requeuing or rejecting a delivery.
@@ -287,13 +275,7 @@ pub(crate) fn settle_span(
         return Span::none();
     }
     let (exchange, routing_key) = (delivery.exchange(), delivery.routing_key());
-    let source = Source {
-        destination: Destination {
-            exchange: &exchange,
-            routing_key: &routing_key,
-        },
-        queue,
-    };
+    let source = Destination::new(&exchange, &routing_key, queue);
     let properties = delivery.properties();
     tracing::debug_span!(
         "settle",
@@ -334,44 +316,24 @@ fn unless_empty(text: &ShortStr<'_>) -> Option<impl tracing::Value> {
     (!text.is_empty()).then(|| tracing::field::display(OneLine(text)))
 }
 
-/// The destination of a message, shown as `exchange:routing_key`. Empty parts are omitted.
-struct Destination<'a> {
-    exchange: &'a ShortStr<'a>,
-    routing_key: &'a ShortStr<'a>,
+/// The destination of a message, shown as `exchange:routing_key:queue`. Omits empty parts, and the
+/// queue if it equals the routing key.
+struct Destination<'a>([Option<&'a ShortStr<'a>>; 3]);
+
+impl<'a> Destination<'a> {
+    fn new(exchange: &'a ShortStr<'a>, key: &'a ShortStr<'a>, queue: &'a ShortStr<'a>) -> Self {
+        Destination([Some(exchange), Some(key), (queue != key).then_some(queue)])
+    }
 }
 
 impl fmt::Display for Destination<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Destination {
-            exchange,
-            routing_key,
-        } = self;
-        match (exchange.is_empty(), routing_key.is_empty()) {
-            (false, false) => write!(f, "{}:{}", OneLine(exchange), OneLine(routing_key)),
-            (false, true) => OneLine(exchange).fmt(f),
-            (true, false) => OneLine(routing_key).fmt(f),
-            (true, true) => f.write_str("amq.default"),
-        }
-    }
-}
-
-/// The source of a delivery, shown as `exchange:routing_key:queue`. Omits the queue if it equals the routing key.
-struct Source<'a> {
-    destination: Destination<'a>,
-    queue: &'a ShortStr<'a>,
-}
-
-impl fmt::Display for Source<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Source { destination, queue } = self;
-        let published_to = [destination.exchange, destination.routing_key];
-        if queue.is_empty() || *queue == destination.routing_key {
-            destination.fmt(f)
-        } else if published_to.iter().all(|part| part.is_empty()) {
-            OneLine(queue).fmt(f)
-        } else {
-            write!(f, "{destination}:{}", OneLine(queue))
-        }
+        let mut parts = self.0.into_iter().flatten().filter(|part| !part.is_empty());
+        let Some(first) = parts.next() else {
+            return f.write_str("amq.default");
+        };
+        OneLine(first).fmt(f)?;
+        parts.try_for_each(|part| write!(f, ":{}", OneLine(part)))
     }
 }
 
@@ -394,15 +356,7 @@ mod tests {
                 ShortStr::from_static(routing_key),
                 ShortStr::from_static(queue),
             );
-            let destination = Destination {
-                exchange: &exchange,
-                routing_key: &routing_key,
-            };
-            Source {
-                destination,
-                queue: &queue,
-            }
-            .to_string()
+            Destination::new(&exchange, &routing_key, &queue).to_string()
         };
         assert_eq!(name("ex", "key", ""), "ex:key");
         assert_eq!(name("ex", "", ""), "ex");
