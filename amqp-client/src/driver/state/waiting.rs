@@ -183,42 +183,30 @@ impl State {
     }
 
     fn wake_for_room(&mut self, slot: usize) -> bool {
-        let State {
-            conn,
-            channels,
-            later,
-            ..
-        } = self;
-        let ChannelSlot { id, room, .. } = &mut channels[slot];
+        let ChannelSlot { id, room, .. } = &mut self.channels[slot];
         let waiting = &mut room.queue.waiting;
         let mut key = 0;
         for _ in 0..room.woken.max(FIRST_WAVE) {
-            let Some(next) = next_with_room(conn, *id, waiting.range(key..)) else {
+            let Some(next) = next_with_room(&mut self.conn, *id, waiting.range(key..)) else {
                 room.woken = 0;
                 return false;
             };
             key = next;
             room.woken += 1;
             if let Some((_, waker)) = waiting.remove(&key) {
-                later.wake(waker);
+                self.later.wake(waker);
             }
         }
         !waiting.is_empty()
     }
 
     fn wake_settled(&mut self, slot: usize) {
-        let State {
-            conn,
-            channels,
-            later,
-            ..
-        } = self;
-        let channel = &mut channels[slot];
+        let channel = &mut self.channels[slot];
         let id = channel.id;
         channel.settling.waiting.retain(|_, (seq, waker)| {
-            let settled = conn.settled_through(id, *seq);
+            let settled = self.conn.settled_through(id, *seq);
             if settled {
-                later.wake(waker.take());
+                self.later.wake(waker.take());
             }
             !settled
         });
