@@ -4,6 +4,7 @@
 //! `State::channels`. A channel has *room* if it can accept a publish without waiting. A publish is *settled* once it
 //! has an outcome. A consumer *stalls* the connection if its full buffer keeps the task from reading.
 
+mod buffer;
 mod consumers;
 mod events;
 mod overflow;
@@ -23,15 +24,15 @@ use slab::Slab;
 use tokio::sync::Notify;
 use tracing::Level;
 
+pub(crate) use self::buffer::{DeliveryBatch, Unread};
 use self::consumers::ConsumerSlot;
-pub(crate) use self::consumers::{Bounds, ConsumerEnd, DeliveryBatch};
+pub(crate) use self::consumers::{Bounds, ConsumerEnd};
 use self::events::Events;
 pub use self::overflow::Overflow;
 pub(crate) use self::publishes::OutcomeWaker;
 use self::requests::RequestSlot;
 use self::returns::{ReturnTotals, ReturnsQueue};
 use self::waiting::{Queue, RoomWaiters};
-pub(crate) use self::watch::Unread;
 use super::discards::Discards;
 use super::event::Event;
 use super::later::{self, Later, Wakeup};

@@ -1,114 +1,25 @@
-//! Buffers the deliveries of each consumer until the program reads them.
+//! Passes deliveries to the buffers of their consumers, and wakes the tasks that read them.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::task::{Poll, Waker};
 
-use parking_lot::{Mutex, MutexGuard};
-
 use super::State;
+use super::buffer::{Buffer, DeliveryBatch};
 use super::overflow::{Overflow, WhenFull};
 use crate::driver::later::Wakeup;
 use crate::error::Closed;
 use crate::proto::{ChannelId, ConsumerId, Delivery};
 
-/// The memory that a buffered delivery needs for its queue entry and for allocator overhead. If this memory were not
-/// counted, small messages could occupy several times the budget.
-const DELIVERY_OVERHEAD: usize = size_of::<Delivery>() + 16;
-
-/// The size of a batch that is taken from a long buffer. Only a batch makes room, and a broker gives
-/// up on a connection that is not read for long.
-const BATCH_BYTES: usize = 256 << 10;
-
-fn buffered_size(delivery: &Delivery) -> usize {
-    delivery.size() + DELIVERY_OVERHEAD
-}
-
-/// A batch of deliveries taken from a consumer's buffer. The consumer yields them without locking the state.
-#[derive(Default, Clone)]
-pub(crate) struct DeliveryBatch(Arc<Taken>);
-
-#[derive(Default)]
-struct Taken {
-    deliveries: Mutex<VecDeque<Delivery>>,
-    revoked: AtomicBool,
-}
-
-impl DeliveryBatch {
-    #[inline]
-    pub(crate) fn pop(&self) -> Option<Delivery> {
-        self.lock().pop_front()
-    }
-
-    #[inline]
-    pub(super) fn lock(&self) -> MutexGuard<'_, VecDeque<Delivery>> {
-        self.0.deliveries.lock()
-    }
-
-    /// Whether the server may have requeued the deliveries, with the end of the channel or before a cancel.
-    pub(crate) fn revoked(&self) -> &AtomicBool {
-        &self.0.revoked
-    }
-}
-
-/// The buffer and the state of one consumer.
-#[derive(Default)]
+/// The buffer of one consumer, the tasks that wait for it, and how it has ended.
 pub(super) struct ConsumerSlot {
     pub(super) channel: usize,
-    pub(super) queue: VecDeque<Delivery>,
-    pub(super) taken: DeliveryBatch,
-    /// Whether deliveries need an ack.
-    pub(super) acks: bool,
-    /// The highest delivery count of the messages that went back unread.
-    pub(super) highest_count: Option<u64>,
-    /// The memory that the deliveries in `queue` occupy, in bytes.
-    pub(super) buffered: usize,
-    /// The prefetch limit, or 0 if there is none. `queue` may hold this many deliveries even if they exceed `budget`.
-    pub(super) prefetch: usize,
-    /// At most this many deliveries in `queue` were put back by the client. They add to `prefetch`.
-    pub(super) handed_back: usize,
-    /// The limit for `buffered`, in bytes. It applies only while `queue` holds more than `prefetch` deliveries.
-    pub(super) budget: usize,
-    /// Whether the budget was raised because the consumer is about to end.
-    pub(super) budget_raised: bool,
+    pub(super) buffer: Buffer,
     pub(super) when_full: WhenFull,
-    /// The length of `queue` when the consumer last began to stall the connection.
-    pub(super) stalled_at: Option<usize>,
-    /// How many deliveries without acks were dropped because nobody would read them.
-    pub(super) discarded: usize,
     pub(super) waker: Option<Waker>,
-    /// The task that waits for the end of the consumer, or for `queue` to reach `watched_len`.
+    /// The task that waits for the end of the consumer, or for the buffer's queue to reach `watched_len`.
     pub(super) watcher: Option<Waker>,
     pub(super) watched_len: usize,
     pub(super) end: Option<ConsumerEnd>,
-}
-
-impl ConsumerSlot {
-    fn is_within_limits(&self) -> bool {
-        self.buffered <= self.budget || self.queue.len() <= self.prefetch + self.handed_back
-    }
-
-    /// Returns the next delivery, and moves a batch of those behind it to `taken`.
-    fn take_batch(&mut self) -> Option<Delivery> {
-        let next: Delivery = self.queue.pop_front()?;
-        let mut taken = self.taken.lock();
-        if self.buffered <= BATCH_BYTES || self.queue.len() < self.prefetch {
-            std::mem::swap(&mut self.queue, &mut *taken);
-            self.buffered = 0;
-            self.handed_back = 0;
-            return Some(next);
-        }
-        let mut bytes: usize = buffered_size(&next);
-        while bytes < BATCH_BYTES
-            && let Some(delivery) = self.queue.pop_front()
-        {
-            bytes += buffered_size(&delivery);
-            taken.push_back(delivery);
-        }
-        self.buffered -= bytes;
-        Some(next)
-    }
 }
 
 /// The limits of a consumer's delivery buffer.
@@ -139,14 +50,15 @@ impl State {
         taken: &DeliveryBatch,
     ) {
         let default_budget = self.conn.limits().undelivered_bytes;
+        let budget: usize = bounds.budget.unwrap_or(default_budget);
         let new = ConsumerSlot {
             channel: slot,
-            taken: taken.clone(),
-            acks: bounds.prefetch.is_some(),
-            prefetch: bounds.prefetch.unwrap_or(0).into(),
-            budget: bounds.budget.unwrap_or(default_budget),
+            buffer: Buffer::new(bounds.prefetch, budget, taken.clone()),
             when_full: bounds.overflow.into(),
-            ..ConsumerSlot::default()
+            waker: None,
+            watcher: None,
+            watched_len: 0,
+            end: None,
         };
         self.consumers.insert(consumer, new);
         self.channels[slot].consumers.push(consumer);
@@ -184,14 +96,13 @@ impl State {
             return;
         };
         for delivery in deliveries {
-            slot.buffered += buffered_size(&delivery);
-            slot.queue.push_back(delivery);
+            slot.buffer.push(delivery);
         }
         self.later.wake(slot.waker.take());
-        if slot.watcher.is_some() && slot.queue.len() >= slot.watched_len {
+        if slot.watcher.is_some() && slot.buffer.queued() >= slot.watched_len {
             self.later.wake(slot.watcher.take());
         }
-        if !slot.is_within_limits() {
+        if !slot.buffer.is_within_limits() {
             self.overflow(consumer);
         }
     }
@@ -207,15 +118,11 @@ impl State {
                 continue;
             };
             // Before RabbitMQ 4.3, a direct reply shares its tag with the next delivery.
-            if !slot.acks {
+            if !slot.buffer.needs_acks() {
                 continue;
             }
-            let find_tag = |delivery: &Delivery| tags.binary_search(&delivery.tag().number());
-            for unread in [&mut slot.queue, &mut *slot.taken.lock()] {
-                unread.retain(|delivery| find_tag(delivery).is_err());
-            }
-            slot.buffered = slot.queue.iter().map(buffered_size).sum();
-            if slot.is_within_limits() {
+            slot.buffer.remove_tags(tags);
+            if slot.buffer.is_within_limits() {
                 self.unstall(consumer);
             }
         }
@@ -247,10 +154,10 @@ impl State {
         let Some(slot) = self.consumers.get_mut(&consumer) else {
             return Poll::Ready(Err(ConsumerEnd::Cancelled));
         };
-        if let Some(next) = slot.take_batch() {
+        if let Some(next) = slot.buffer.take_batch() {
             // Even above the budget, there may be room to read on for an answer.
             self.wake_to_read |= !self.stalling.is_empty();
-            if slot.is_within_limits() {
+            if slot.buffer.is_within_limits() {
                 self.unstall(consumer);
             }
             return Poll::Ready(Ok(next));

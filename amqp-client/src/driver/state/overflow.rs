@@ -37,9 +37,8 @@ pub enum Overflow {
 }
 
 /// An [`Overflow`], or what takes its place while a consumer ends.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WhenFull {
-    #[default]
     Stall,
     CloseChannel,
     /// The buffer stays as it is, and later deliveries go back to their queue.
@@ -81,13 +80,13 @@ impl State {
         let Some(channel) = self.channels.get(slot.channel) else {
             return;
         };
-        let (channel, budget): (ChannelId, usize) = (channel.id, slot.budget);
+        let (channel, budget): (ChannelId, usize) = (channel.id, slot.buffer.budget());
         match slot.when_full {
             WhenFull::Stall if self.stalling.contains(&consumer) => {}
             WhenFull::Stall => {
                 self.stalling.push(consumer);
                 self.later.wake(slot.watcher.take());
-                if slot.stalled_at.replace(slot.queue.len()).is_none() {
+                if slot.buffer.record_stall() {
                     self.emit_event(Level::WARN, Event::Stalled { channel });
                 }
             }
@@ -102,11 +101,8 @@ impl State {
                     view.forget_consumer(consumer);
                 }
             }
-            WhenFull::Empty if slot.acks => self.give_back(consumer),
-            WhenFull::Empty => {
-                slot.discarded += slot.queue.drain(..).len();
-                slot.buffered = 0;
-            }
+            WhenFull::Empty if slot.buffer.needs_acks() => self.give_back(consumer),
+            WhenFull::Empty => slot.buffer.discard_queued(),
         }
     }
 
@@ -120,8 +116,7 @@ impl State {
     #[cold]
     pub(super) fn reads_on_for_an_answer(&self) -> bool {
         let mut slots = self.stalling.iter().filter_map(|id| self.consumers.get(id));
-        slots.all(|slot| !slot.budget_raised && slot.buffered / 2 <= slot.budget)
-            && self.conn.awaits_an_answer()
+        slots.all(|slot| slot.buffer.may_grow_for_an_answer()) && self.conn.awaits_an_answer()
     }
 
     /// Ends the stall of a consumer that has room again, or gets no more deliveries.
@@ -162,9 +157,8 @@ impl State {
     pub(super) fn raise_consumer_budget(&mut self, consumer: ConsumerId) {
         let extra_bytes: usize = self.conn.limits().undelivered_bytes;
         if let Some(slot) = self.consumers.get_mut(&consumer)
-            && !std::mem::replace(&mut slot.budget_raised, true)
+            && slot.buffer.raise_budget(extra_bytes)
         {
-            slot.budget = slot.budget.saturating_add(extra_bytes);
             self.unstall(consumer);
         }
     }

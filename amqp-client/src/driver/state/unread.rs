@@ -1,25 +1,20 @@
 //! What becomes of the deliveries that the program has not read when their consumer ends.
 
-use std::sync::atomic::Ordering;
-
 use amqp_codec::ReplyCode;
 
 use super::State;
 use crate::error::{Closed, Initiator};
-use crate::proto::{ConsumerId, Delivery};
+use crate::proto::ConsumerId;
 
 impl State {
     /// Empties the buffer of a consumer with acks, and requeues its deliveries if the channel is still open. Without
     /// acks the buffer has the only copy of each message, so it stays.
     pub(in crate::driver) fn give_back(&mut self, consumer: ConsumerId) {
-        let Some(slot) = self.consumers.get_mut(&consumer).filter(|slot| slot.acks) else {
+        let slot = self.consumers.get_mut(&consumer);
+        let Some(slot) = slot.filter(|slot| slot.buffer.needs_acks()) else {
             return;
         };
-        let mut unread = std::mem::take(&mut *slot.taken.lock());
-        unread.append(&mut slot.queue);
-        slot.buffered = 0;
-        let counts = unread.iter().map(Delivery::delivery_count);
-        slot.highest_count = counts.max().max(slot.highest_count);
+        let mut unread = slot.buffer.take_all();
         if let Some(first) = unread.front()
             && let Ok(mut view) = self.conn.channel(first.tag().channel())
         {
@@ -33,7 +28,7 @@ impl State {
         if self.conn.broker().requeues_before_cancel
             && let Some(slot) = self.consumers.get(&consumer)
         {
-            slot.taken.revoked().store(true, Ordering::Relaxed);
+            slot.buffer.revoke();
             self.give_back(consumer);
         }
     }
@@ -42,7 +37,7 @@ impl State {
     /// other failures the program can still read the buffer, because an exclusive queue may be gone with its messages.
     pub(super) fn lost_channel(&mut self, consumer: ConsumerId, closed: &Closed) {
         if let Some(slot) = self.consumers.get(&consumer) {
-            slot.taken.revoked().store(true, Ordering::Relaxed);
+            slot.buffer.revoke();
         }
         if (closed.initiator, closed.code) == (Initiator::Server, ReplyCode::PRECONDITION_FAILED) {
             self.give_back(consumer);
@@ -56,7 +51,8 @@ impl State {
             return;
         }
         for consumer in self.channels[slot].consumers.clone() {
-            if self.consumers.get(&consumer).is_some_and(|it| it.acks) {
+            let found = self.consumers.get(&consumer);
+            if found.is_some_and(|consumer| consumer.buffer.needs_acks()) {
                 self.cancel_and_give_back(slot, consumer);
             }
         }

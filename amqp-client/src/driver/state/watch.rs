@@ -2,19 +2,10 @@
 
 use std::task::{Context, Poll};
 
+use super::buffer::Unread;
 use super::overflow::WhenFull;
 use super::{ConsumerEnd, Shared};
 use crate::proto::{ConsumerId, Delivery};
-
-/// The deliveries of a consumer that the program has not read.
-#[derive(Debug, Default)]
-pub(crate) struct Unread {
-    pub(crate) count: usize,
-    /// The highest delivery count among them, and among those that have gone back to the broker.
-    pub(crate) highest_count: Option<u64>,
-    /// How many there were when they last began to stall the connection.
-    pub(crate) stalled_at: Option<usize>,
-}
 
 impl Shared {
     pub(crate) fn is_consumer_active(&self, consumer: ConsumerId) -> bool {
@@ -69,7 +60,7 @@ impl Shared {
                 return false;
             };
             // It may be that of an earlier consumer, and so come on top of the prefetch limit.
-            slot.handed_back += 1;
+            slot.buffer.allow_one_more();
             state.delivered(consumer, [copy]);
             true
         })
@@ -85,8 +76,8 @@ impl Shared {
             let Some(slot) = state.consumers.get_mut(&consumer) else {
                 return Poll::Ready(Err(ConsumerEnd::Cancelled));
             };
-            slot.watched_len = count.saturating_sub(slot.taken.lock().len());
-            if slot.queue.len() >= slot.watched_len {
+            slot.watched_len = count.saturating_sub(slot.buffer.batched());
+            if slot.buffer.queued() >= slot.watched_len {
                 return Poll::Ready(Ok(()));
             }
             if let Some(end) = &slot.end {
@@ -99,24 +90,12 @@ impl Shared {
 
     pub(crate) fn unread(&self, consumer: ConsumerId) -> Unread {
         let state = self.state.lock();
-        let Some(slot) = state.consumers.get(&consumer) else {
-            return Unread::default();
-        };
-        let taken = slot.taken.lock();
-        let counts = taken
-            .iter()
-            .chain(&slot.queue)
-            .map(Delivery::delivery_count);
-        Unread {
-            count: taken.len() + slot.queue.len() + slot.discarded,
-            stalled_at: slot.stalled_at,
-            highest_count: counts.max().max(slot.highest_count),
-        }
+        let slot = state.consumers.get(&consumer);
+        slot.map(|slot| slot.buffer.unread()).unwrap_or_default()
     }
 
     pub(crate) fn peek<R>(&self, consumer: ConsumerId, read: fn(&Delivery) -> R) -> Option<R> {
         let state = self.state.lock();
-        let slot = state.consumers.get(&consumer)?;
-        slot.taken.lock().front().or(slot.queue.front()).map(read)
+        state.consumers.get(&consumer)?.buffer.peek(read)
     }
 }
