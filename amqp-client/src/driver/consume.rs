@@ -59,13 +59,10 @@ impl ChannelCore {
         self.shared().with(|state| {
             let id = ConsumerId(state.conn.next_request());
             let channel = state.conn.channel(self.id());
-            match channel.and_then(|mut view| send(&mut view, id)) {
-                Ok(()) => {
-                    state.add_consumer(self.slot(), id, bounds, taken);
-                    Ok(id)
-                }
-                Err(error) => Err(state.with_close_reason(self.slot(), error)),
-            }
+            let sent = channel.and_then(|mut view| send(&mut view, id));
+            sent.map_err(|error| state.with_close_reason(self.slot(), error))?;
+            state.add_consumer(self.slot(), id, bounds, taken);
+            Ok(id)
         })
     }
 

@@ -145,11 +145,9 @@ impl Shared {
             if let Some(first) = state.later.take_first_of_many() {
                 MutexGuard::unlocked(&mut state, || first.wake());
             }
-            let State {
-                conn, later: new, ..
-            } = &mut *state;
-            conn.take_spent_bodies(&mut new.bodies);
-            std::mem::swap(new, later);
+            let state: &mut State = &mut state;
+            state.conn.take_spent_bodies(&mut state.later.bodies);
+            std::mem::swap(&mut state.later, later);
             result
         };
         later.run();

@@ -255,13 +255,8 @@ impl Closed {
         let text = short_text(&cause.to_string());
         Closed {
             initiator: Initiator::Library,
-            code,
-            text,
-            method: None,
             cause: Some(cause),
-            reason: Reason::Other,
-            subject: Subject::Unknown,
-            is_answer: false,
+            ..Closed::by_client(code, text)
         }
     }
 
@@ -288,13 +283,8 @@ impl Closed {
     pub(crate) fn by_transport(cause: CloseCause) -> Self {
         Closed {
             initiator: Initiator::Transport,
-            code: ReplyCode(0),
-            text: ShortStr::default(),
-            method: None,
             cause: Some(cause),
-            reason: Reason::Other,
-            subject: Subject::Unknown,
-            is_answer: false,
+            ..Closed::by_client(ReplyCode(0), ShortStr::default())
         }
     }
 

@@ -95,20 +95,13 @@ impl<P: PublishData> ChannelView<'_, P> {
             Some(Method::BasicAck(it)) => {
                 self.settle_number(it.delivery_tag, it.multiple, Settle::Ack)?
             }
-            Some(Method::BasicNack(basic::Nack {
-                delivery_tag,
-                multiple,
-                requeue,
-                ..
-            })) => {
-                self.settle_number(delivery_tag, multiple, Settle::Nack { requeue })?;
+            Some(Method::BasicNack(nack)) => {
+                let requeue: bool = nack.requeue;
+                self.settle_number(nack.delivery_tag, nack.multiple, Settle::Nack { requeue })?;
             }
-            Some(Method::BasicReject(basic::Reject {
-                delivery_tag,
-                requeue,
-                ..
-            })) => {
-                self.settle_number(delivery_tag, false, Settle::Reject { requeue })?;
+            Some(Method::BasicReject(reject)) => {
+                let requeue: bool = reject.requeue;
+                self.settle_number(reject.delivery_tag, false, Settle::Reject { requeue })?;
             }
             // The channel needs the replies to these two, to know which deliveries can still arrive.
             Some(Method::BasicCancel(it)) => {
@@ -140,18 +133,13 @@ impl<P: PublishData> ChannelView<'_, P> {
             (0, true) => self.channel.unsettled.iter().last(),
             _ => Some(tag),
         };
-        let channel = self.channel.id;
-        tag.map_or(Ok(()), |tag| {
-            self.settle_up_to(
-                DeliveryTag {
-                    channel,
-                    tag,
-                    needs_ack: true,
-                },
-                multiple,
-                how,
-            )
-        })
+        let Some(tag) = tag else { return Ok(()) };
+        let tag = DeliveryTag {
+            channel: self.channel.id,
+            tag,
+            needs_ack: true,
+        };
+        self.settle_up_to(tag, multiple, how)
     }
 }
 
