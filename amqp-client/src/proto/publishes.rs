@@ -84,8 +84,10 @@ pub(crate) struct Publishes<P> {
     /// Whether a return without a number has had the exchange, routing key and body of a publish.
     has_seen_alike_return: bool,
     returns_before_ack: bool,
-    /// Where the last confirm with `multiple` has ended, so that the next skips the held publishes.
+    /// Up to these numbers, all open publishes are held. The searches for unconfirmed and for
+    /// overdue publishes begin behind them, or they would take quadratic time.
     confirmed_through: u64,
+    expired_through: u64,
     /// The number of round trips that have been started.
     round_trips: u64,
     /// Whether the last one has not ended.
@@ -107,6 +109,7 @@ impl<P: PublishData> Publishes<P> {
         Publishes {
             returns_before_ack: broker.returns_before_ack,
             confirmed_through: 0,
+            expired_through: 0,
             round_trips: 0,
             is_in_round_trip: false,
             has_seen_alike_return: false,
@@ -155,7 +158,7 @@ impl<P: PublishData> Publishes<P> {
     }
 
     pub(crate) fn has_later_confirm(&self) -> bool {
-        let first_open = || self.unconfirmed().next().map(|(seq, _)| seq);
+        let first_open = || self.first_unconfirmed();
         let oldest: Option<u64> = self.late.first().copied().or_else(first_open);
         let unconfirmed: usize = self.in_flight() - self.holds.len();
         oldest.is_some_and(|oldest| self.next_seq().0.saturating_sub(oldest) > unconfirmed as u64)
@@ -356,13 +359,14 @@ impl<P: PublishData> Publishes<P> {
         hold: Hold,
         report: &mut Report<'_, P>,
     ) {
-        if !multiple {
-            return self.apply(tag, PublishEvent::Confirm(kind, hold), report);
-        }
-        while let Some(seq) = self.next_open(self.confirmed_through, tag) {
+        while multiple && let Some(seq) = self.next_open(self.confirmed_through, tag) {
             self.apply(seq, PublishEvent::Confirm(kind, hold), report);
             self.confirmed_through = seq;
         }
+        if !multiple {
+            self.apply(tag, PublishEvent::Confirm(kind, hold), report);
+        }
+        self.confirmed_through = self.first_unconfirmed().unwrap_or(self.next_seq().0) - 1;
     }
 
     /// Takes an open publish one step through its life, and keeps the indices up to date.
@@ -486,12 +490,11 @@ impl<P: PublishData> Publishes<P> {
     /// Handles deadlines up to `now`: publishes time out if their confirm or their round trip is
     /// missing, and `wait_for_returns` ends.
     pub(crate) fn expire(&mut self, now: Instant, report: &mut Report<'_, P>) {
-        let mut previous: u64 = 0;
         while let Some(&(last_seq, _)) = self.deadlines.front().filter(|(_, at)| *at <= now) {
             self.deadlines.pop_front();
-            while let Some(seq) = self.next_open(previous, last_seq) {
+            while let Some(seq) = self.next_open(self.expired_through, last_seq) {
                 self.apply(seq, PublishEvent::GiveUp(UnknownReason::TimedOut), report);
-                previous = seq;
+                self.expired_through = seq;
             }
         }
         while let Some(&(Hold::Until(at), seq)) = self.holds.first()
@@ -502,7 +505,12 @@ impl<P: PublishData> Publishes<P> {
     }
 
     fn unconfirmed(&self) -> impl Iterator<Item = (u64, &Open<P>)> {
-        self.open.iter_after(0).filter(|(_, open)| !open.is_acked())
+        let later = self.open.iter_after(self.confirmed_through);
+        later.filter(|(_, open)| !open.is_acked())
+    }
+
+    fn first_unconfirmed(&self) -> Option<u64> {
+        self.unconfirmed().next().map(|(seq, _)| seq)
     }
 
     /// The publishes that the broker has not confirmed.
