@@ -34,6 +34,8 @@ pub(super) struct Consumers {
     by_tag: BTreeMap<ShortStr<'static>, Consumer>,
     /// The consumers that ended last, oldest first. A new consumer may have one of these tags.
     ended: VecDeque<(ShortStr<'static>, Consumer)>,
+    /// Whether an ended or unknown consumer may have read a stream.
+    pub(super) may_have_had_stream: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -109,6 +111,10 @@ impl Consumer {
         }
     }
 
+    fn may_read_stream(&self) -> bool {
+        matches!(self.queue_type, KnownType::Stream | KnownType::Unknown)
+    }
+
     /// Decides what becomes of a delivery.
     #[inline]
     pub(super) fn recipient(&self) -> Recipient {
@@ -155,6 +161,7 @@ impl Consumers {
         if self.ended.len() == MAX_ENDED {
             self.ended.pop_front();
         }
+        self.may_have_had_stream |= consumer.may_read_stream();
         let ended: Consumer = consumer.after(Trigger::CancelOk);
         self.ended.push_back((tag, ended));
         Some(consumer)
@@ -174,15 +181,10 @@ impl Consumers {
         Some(consumer.queue_type)
     }
 
-    /// Any publisher can set the header of a stream, so it counts only if a consumer of the channel
-    /// may read one. That includes the ended consumers, and those that are no longer remembered.
+    /// Any publisher can set the header of a stream, so it counts only if the channel may read one.
     pub(super) fn may_be_from_stream(&self, delivery: &Delivery) -> bool {
-        let ended = self.ended.iter().map(|(_, consumer)| consumer);
-        let mut all = self.by_tag.values().chain(ended);
-        let may_read_one = |consumer: &Consumer| {
-            matches!(consumer.queue_type, KnownType::Stream | KnownType::Unknown)
-        };
-        delivery.may_be_from_stream() && (self.ended.len() == MAX_ENDED || all.any(may_read_one))
+        delivery.may_be_from_stream()
+            && (self.may_have_had_stream || self.by_tag.values().any(Consumer::may_read_stream))
     }
 
     pub(super) fn any_reads_a_stream(&self) -> bool {

@@ -64,7 +64,10 @@ impl<P: PublishData> Channel<P> {
     fn route_late(&mut self, tag: &ShortStr<'_>) -> (Recipient, bool) {
         match self.consumers.ended(tag.as_bytes()) {
             Some(ended) => (ended.recipient(), ended.needs_acks),
-            None if self.past == Past::Unused => (Recipient::Nobody, true),
+            None if self.past == Past::Unused => {
+                self.consumers.may_have_had_stream = true;
+                (Recipient::Nobody, true)
+            }
             None => self.route_to_the_past(),
         }
     }
