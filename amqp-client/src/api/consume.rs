@@ -162,6 +162,9 @@ impl Consume {
     ///
     /// Avoid this option if you use [`Delivery::ack_multiple`], because a delivery that is dropped before that call is
     /// requeued.
+    ///
+    /// A stream's messages are not requeued. A `Channel` can take any message with the header
+    /// `x-stream-offset` for one, unless its connection has declared the queues with their types.
     pub fn requeue_dropped(mut self) -> Self {
         self.requeue_dropped = true;
         self

@@ -185,7 +185,7 @@ impl Publisher {
     /// [`ConfirmOptions::without_return_numbers`](crate::ConfirmOptions::without_return_numbers).
     ///
     /// By default, a publisher adds the header only where the message id may not be enough: for
-    /// example on a retry, for an id of your own, after a return on the channel, or if more than
+    /// example on a retry, for a repeated id, after a return on the channel, or if more than
     /// 4,096 messages may be in flight.
     #[must_use]
     pub fn without_return_numbers(self) -> Self {
