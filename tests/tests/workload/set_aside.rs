@@ -17,10 +17,10 @@ pub(crate) enum Reason {
 pub(crate) type Shares = &'static [(Reason, f64)];
 
 pub(crate) const ON_CHANNELS: Shares =
-    &[(Reason::InternalError, 0.12), (Reason::ResourceError, 0.05)];
+    &[(Reason::InternalError, 0.12), (Reason::ResourceError, 0.08)];
 
 pub(crate) const ON_CLIENT: Shares = &[
-    (Reason::InternalError, 0.05),
+    (Reason::InternalError, 0.06),
     (Reason::ResourceError, RARE),
     (Reason::ConsumerNotCancelled, 0.03),
     (Reason::PauseTooShort, RARE),
