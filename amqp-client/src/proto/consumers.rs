@@ -90,7 +90,7 @@ impl Consumer {
             needs_acks: !consume.no_ack,
             queue_type: match declared {
                 _ if consume.arguments.contains_key(STREAM_OFFSET) => KnownType::Stream,
-                // Until its first delivery, basic.recover is harmless and is not refused.
+                // Without an offset, basic.recover is refused only after the first delivery.
                 KnownType::Stream => KnownType::Unknown,
                 declared => declared,
             },
