@@ -17,6 +17,7 @@ use super::buffers::Buffers;
 use super::consumers::Consumers;
 use super::delivery::DeliveryHead;
 use super::event::Events;
+use super::held_back::HeldBack;
 use super::ids::{ChannelId, PublishSeq, RequestId};
 use super::publication;
 use super::publishes::{ConfirmStatus, PublishData, Publishes, Report};
@@ -115,6 +116,7 @@ pub(super) struct Channel<P> {
     early: Option<Box<Early>>,
     pub(super) unsettled: Unsettled,
     pub(super) sent: Sent,
+    pub(super) held_back: HeldBack,
     acks: Acks,
     /// The channel's outgoing frames that are queued behind a large message body, and the unsent part of that body.
     pub(super) backlog: Backlog,
@@ -185,6 +187,7 @@ impl<P: PublishData> Channel<P> {
             early: None,
             unsettled: Unsettled::new(),
             sent: Sent::default(),
+            held_back: HeldBack::default(),
             acks: Acks::default(),
             backlog: Backlog::default(),
             closed: None,
@@ -386,7 +389,7 @@ impl<P: PublishData> Channel<P> {
     ) -> Option<PublishSeq> {
         self.send_acks(shared);
         let publication = unsent.publication();
-        self.sent.publish(publication);
+        self.held_back.publish(publication);
         let (mut seq, mut return_number) = (None, None);
         if let Mode::Confirm(publishes) = &mut self.mode {
             seq = Some(publishes.next_seq().0);

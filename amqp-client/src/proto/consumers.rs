@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, VecDeque};
 use amqp_codec::{ShortStr, basic};
 
 use super::delivery::{Delivery, Recipient, STREAM_OFFSET};
+use super::held_back::QueueIndex;
 use super::ids::ConsumerId;
 use super::queue_types::KnownType;
 
@@ -41,9 +42,10 @@ pub(super) struct Consumers {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Consumer {
     life: Life,
-    pub(super) needs_acks: bool,
+    needs_acks: bool,
     /// Its arguments or the declaration tell, or else the headers of its first delivery.
     pub(super) queue_type: KnownType,
+    pub(super) queue_index: QueueIndex,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,6 +86,7 @@ impl Consumer {
         consume: &basic::Consume<'_>,
         id: Option<ConsumerId>,
         declared: KnownType,
+        queue_index: QueueIndex,
     ) -> Self {
         Consumer {
             life: Life::Starting(id),
@@ -94,6 +97,7 @@ impl Consumer {
                 KnownType::Stream => KnownType::Unknown,
                 declared => declared,
             },
+            queue_index,
         }
     }
 
@@ -113,6 +117,12 @@ impl Consumer {
 
     fn may_read_stream(&self) -> bool {
         matches!(self.queue_type, KnownType::Stream | KnownType::Unknown)
+    }
+
+    /// Returns the queue for which its deliveries have to be settled, or `None` without acks.
+    #[inline]
+    pub(super) fn acks_to(&self) -> Option<QueueIndex> {
+        self.needs_acks.then_some(self.queue_index)
     }
 
     /// Decides what becomes of a delivery.

@@ -138,6 +138,7 @@ mod consumers;
 mod delivery;
 mod event;
 mod handshake;
+mod held_back;
 mod ids;
 mod input;
 mod login;

@@ -6,7 +6,7 @@ use amqp_codec::{ShortStr, queue};
 
 use crate::declare::{QueueType, checked};
 
-/// Beyond this number, the type of some queue becomes unknown again.
+/// Beyond this number, some queue is forgotten.
 const MAX_QUEUES: usize = 4096;
 
 /// What is known about the type of a queue. With a later variant, settlements need more care.
@@ -38,22 +38,33 @@ impl KnownType {
     }
 }
 
-#[derive(Debug, Default)]
-pub(super) struct QueueTypes(BTreeMap<ShortStr<'static>, KnownType>);
+pub(super) type QueueTypes = ByQueue<KnownType>;
 
-impl QueueTypes {
-    pub(super) fn get(&self, queue: &ShortStr<'_>) -> Option<KnownType> {
+/// A value for each of a limited number of queues.
+#[derive(Debug)]
+pub(super) struct ByQueue<T>(BTreeMap<ShortStr<'static>, T>);
+
+impl<T> Default for ByQueue<T> {
+    fn default() -> Self {
+        ByQueue(BTreeMap::new())
+    }
+}
+
+impl<T: Copy> ByQueue<T> {
+    pub(super) fn get(&self, queue: &ShortStr<'_>) -> Option<T> {
         self.0.get(queue.as_bytes()).copied()
     }
 
-    pub(super) fn type_of(&self, queue: &ShortStr<'_>) -> KnownType {
-        self.get(queue).unwrap_or(KnownType::Unknown)
-    }
-
-    pub(super) fn set(&mut self, queue: &ShortStr<'_>, queue_type: KnownType) {
+    pub(super) fn set(&mut self, queue: &ShortStr<'_>, value: T) {
         if self.0.len() == MAX_QUEUES && self.get(queue).is_none() {
             self.0.pop_first();
         }
-        self.0.insert(queue.clone().into_owned(), queue_type);
+        self.0.insert(queue.clone().into_owned(), value);
+    }
+}
+
+impl QueueTypes {
+    pub(super) fn type_of(&self, queue: &ShortStr<'_>) -> KnownType {
+        self.get(queue).unwrap_or(KnownType::Unknown)
     }
 }

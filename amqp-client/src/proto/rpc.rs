@@ -11,6 +11,7 @@ use std::time::Instant;
 use amqp_codec::{MethodId, ShortStr};
 
 use super::consumers::{Consumer, Trigger};
+use super::held_back::QueueIndex;
 use super::ids::{ConsumerId, RequestId};
 use super::queue_types::KnownType;
 
@@ -41,6 +42,8 @@ pub(super) struct Rpc {
     pub(super) consumer_tag: ShortStr<'static>,
     /// The consumer that a basic.consume starts.
     pub(super) consumer: Option<Consumer>,
+    /// The queue of a basic.get.
+    pub(super) queue_index: QueueIndex,
     /// What the reply to a queue.declare proves about its queue.
     pub(super) declares: Option<KnownType>,
     pub(super) position: Position,
@@ -59,6 +62,7 @@ impl Rpc {
             prefetch: None,
             consumer_tag: ShortStr::EMPTY,
             consumer: None,
+            queue_index: QueueIndex::NONE,
             declares: None,
             position: 0,
             frame,
@@ -122,6 +126,8 @@ pub(super) struct ToSend {
     /// prefetch of the whole channel.
     pub(super) prefetch: Option<u16>,
     pub(super) frame: Vec<u8>,
+    /// The queue of a basic.get.
+    pub(super) queue_index: QueueIndex,
     /// Whether the next reply is the one to this method.
     pub(super) is_alone: bool,
 }
@@ -184,6 +190,7 @@ impl RpcQueue {
             method: next.method,
             prefetch: next.prefetch,
             frame: std::mem::take(&mut next.frame),
+            queue_index: next.queue_index,
             is_alone: self.in_flight == 1,
         })
     }

@@ -2,6 +2,7 @@
 
 use amqp_codec::MethodId;
 
+use super::unsettled::Delivered;
 use crate::message::Message;
 use crate::outcome::Returned;
 
@@ -28,12 +29,12 @@ pub(super) struct Transaction {
 #[derive(Debug, Default)]
 pub(super) struct Operations {
     /// The deliveries that were settled. A rollback makes them unsettled again.
-    pub(super) settled: Vec<u64>,
+    pub(super) settled: Vec<Delivered>,
     /// The highest of them that was settled with `multiple`.
     settled_through: Option<u64>,
     /// The deliveries that the client requeued because the program dropped them. A rollback undoes
     /// the requeues.
-    pub(super) requeued: Vec<u64>,
+    pub(super) requeued: Vec<Delivered>,
     /// The methods without a reply, each once.
     methods: Vec<MethodId>,
 }
@@ -81,18 +82,18 @@ impl Transaction {
     }
 
     #[cold]
-    pub(super) fn settled(&mut self, delivery: u64, multiple: bool) {
+    pub(super) fn settled(&mut self, delivery: Delivered, multiple: bool) {
         // The channel may join the acks later, and does not report them then.
         self.sent(MethodId::BASIC_ACK);
         self.open.settled.push(delivery);
         if multiple {
-            self.open.settled_through = self.open.settled_through.max(Some(delivery));
+            self.open.settled_through = self.open.settled_through.max(Some(delivery.tag));
         }
     }
 
     /// Records that the client has requeued a delivery because the program dropped it. Returns `false` if there is no
     /// room for the record.
-    pub(super) fn requeued(&mut self, delivery: u64) -> bool {
+    pub(super) fn requeued(&mut self, delivery: Delivered) -> bool {
         let has_room: bool = self.open.requeued.len() < MAX_REQUEUED;
         if has_room {
             self.open.requeued.push(delivery);

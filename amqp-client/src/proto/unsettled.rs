@@ -4,12 +4,20 @@ use std::collections::BTreeSet;
 
 use super::consumers::Consumers;
 use super::delivery::Delivery;
+use super::held_back::QueueIndex;
 use super::tags::TagRing;
 use crate::error::Violation;
 
+/// A delivery that needs to be settled.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Delivered {
+    pub(super) tag: u64,
+    pub(super) queue: QueueIndex,
+}
+
 #[derive(Debug)]
 pub(super) struct Unsettled {
-    tags: TagRing<()>,
+    tags: TagRing<QueueIndex>,
     /// Whether the client is waiting for basic.recover-ok. The server also requeues the deliveries
     /// that arrive during that wait.
     is_recovering: bool,
@@ -38,25 +46,29 @@ impl Unsettled {
 
     /// Records a delivery that needs an ack, unless basic.recover is pending.
     #[inline]
-    pub(super) fn insert(&mut self, tag: u64) -> Result<(), Violation> {
+    pub(super) fn insert(&mut self, tag: u64, queue: QueueIndex) -> Result<(), Violation> {
         if self.is_recovering {
             // A server may also send the recovered messages before recover-ok.
             self.lose_track();
-        } else if !self.tags.insert(tag, ()) {
+        } else if !self.tags.insert(tag, queue) {
             return Err(Violation::DeliveryTag(tag));
         }
         Ok(())
     }
 
     /// Like [`insert`](Self::insert), for a delivery that later ones may have overtaken.
-    pub(super) fn insert_overtaken(&mut self, tag: u64) -> Result<(), Violation> {
+    pub(super) fn insert_overtaken(
+        &mut self,
+        tag: u64,
+        queue: QueueIndex,
+    ) -> Result<(), Violation> {
         if tag <= self.settled_through {
             // It is settled already, but a rollback would undo that.
             self.lose_track();
         } else if tag < self.tags.next_tag() && !self.contains(tag) {
-            self.restore(tag);
+            self.restore(Delivered { tag, queue });
         } else {
-            self.insert(tag)?;
+            self.insert(tag, queue)?;
         }
         Ok(())
     }
@@ -77,7 +89,7 @@ impl Unsettled {
 
     /// The tags, lowest first.
     pub(super) fn iter(&self) -> impl Iterator<Item = u64> {
-        self.tags.iter_after(0).map(|(tag, ())| tag)
+        self.tags.iter_after(0).map(|(tag, _)| tag)
     }
 
     pub(super) fn len(&self) -> usize {
@@ -88,20 +100,31 @@ impl Unsettled {
         self.tags.contains(tag)
     }
 
+    pub(super) fn get(&self, tag: u64) -> Option<Delivered> {
+        let queue: QueueIndex = *self.tags.get(tag)?;
+        Some(Delivered { tag, queue })
+    }
+
     /// Settles a delivery. With `multiple`, also settles all earlier deliveries. Calls `on_settled`
-    /// for each tag that it settles.
-    pub(super) fn settle(&mut self, tag: u64, multiple: bool, mut on_settled: impl FnMut(u64)) {
+    /// for each delivery that it settles.
+    pub(super) fn settle(
+        &mut self,
+        tag: u64,
+        multiple: bool,
+        mut on_settled: impl FnMut(Delivered),
+    ) {
         if multiple {
             self.settled_through = self.settled_through.max(tag);
-            self.tags.remove_through(tag, |tag, ()| on_settled(tag));
-        } else if self.tags.remove(tag).is_some() {
-            on_settled(tag);
+            self.tags
+                .remove_through(tag, |tag, queue| on_settled(Delivered { tag, queue }));
+        } else if let Some(queue) = self.tags.remove(tag) {
+            on_settled(Delivered { tag, queue });
         }
     }
 
     /// Makes a delivery unsettled again, after a rollback.
-    pub(super) fn restore(&mut self, tag: u64) {
-        self.tags.restore(tag, ());
+    pub(super) fn restore(&mut self, delivery: Delivered) {
+        self.tags.restore(delivery.tag, delivery.queue);
     }
 
     pub(super) fn note_if_too_large(&mut self, delivery: &Delivery, consumers: &Consumers) {
@@ -144,7 +167,7 @@ impl Unsettled {
     /// messages again with new tags. Returns the removed tags in order.
     pub(super) fn start_recover(&mut self) -> Vec<u64> {
         let mut tags: Vec<u64> = Vec::new();
-        self.tags.remove_all(|tag, ()| tags.push(tag));
+        self.tags.remove_all(|tag, _| tags.push(tag));
         self.is_recovering = true;
         tags
     }

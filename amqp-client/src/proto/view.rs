@@ -254,7 +254,7 @@ impl<P: PublishData> ChannelView<'_, P> {
     /// Returns until when the broker may hold back the settlements that it has just read.
     pub(crate) fn pause_after_flush(&mut self, now: Instant) -> Option<Instant> {
         let unconfirmed: u64 = self.channel.max_unconfirmed();
-        let end: Option<Instant> = self.channel.sent.pause_after_flush(now, unconfirmed);
+        let end: Option<Instant> = self.channel.held_back.pause_after_flush(now, unconfirmed);
         end.filter(|_| self.shared.broker.holds_back_settlements)
     }
 

@@ -11,10 +11,11 @@ use crate::error::{CloseCause, Closed, Initiator, Refiner, RequestError, UsageEr
 use crate::outcome::UnknownReason;
 use crate::proto::after;
 use crate::proto::event::{Event, Reply};
+use crate::proto::held_back::Wait;
 use crate::proto::ids::RequestId;
 use crate::proto::publishes::PublishData;
 use crate::proto::rpc::{Deadline, Rpc};
-use crate::proto::sent::{Refusable, Wait};
+use crate::proto::sent::Refusable;
 
 impl<P: PublishData> Channel<P> {
     /// Closes the channel. Unless `at_once` is set, defers the close until every publish has an outcome. The reason is
@@ -99,8 +100,8 @@ impl<P: PublishData> Channel<P> {
     }
 
     fn needs_pause(&self, shared: &Shared<P>) -> bool {
-        self.sent
-            .may_be_held_back(self.max_unconfirmed(), &shared.broker)
+        self.held_back
+            .close_needs_pause(self.max_unconfirmed(), &shared.broker)
     }
 
     /// Whether the program has closed the channel, and a pause has kept its number in use.

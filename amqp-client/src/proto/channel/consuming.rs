@@ -9,10 +9,12 @@ use crate::proto::consumers::Consumer;
 #[cfg(feature = "tokio")]
 use crate::proto::delivery::Delivery;
 use crate::proto::delivery::Settle;
+use crate::proto::held_back::QueueIndex;
 use crate::proto::ids::{ConsumerId, RequestId};
 use crate::proto::publishes::PublishData;
 use crate::proto::queue_types::KnownType;
 use crate::proto::rpc::Rpc;
+use crate::proto::unsettled::Delivered;
 
 impl<P: PublishData> Channel<P> {
     /// Starts a consumer. basic.qos and basic.consume are sent together, because RabbitMQ gives a new consumer the
@@ -36,10 +38,8 @@ impl<P: PublishData> Channel<P> {
         shared: &Shared<P>,
     ) -> Consumer {
         let queue_type: KnownType = shared.queue_types.type_of(&consume.queue);
-        if !consume.no_ack {
-            self.sent.read_from(&consume.queue, queue_type);
-        }
-        Consumer::new(consume, id, queue_type)
+        let queue_index: QueueIndex = self.held_back.read_from(&consume.queue, queue_type);
+        Consumer::new(consume, id, queue_type, queue_index)
     }
 
     fn consume_rpc(
@@ -133,6 +133,13 @@ impl<P: PublishData> Channel<P> {
         self.queue(cancel, shared);
     }
 
+    /// Returns the queue of the consumer whose cancel-ok is the next reply, if any.
+    pub(super) fn queue_of_cancel(&self) -> Option<QueueIndex> {
+        let cancel: &Rpc = self.rpcs.awaited().filter(|rpc| rpc.is_cancel())?;
+        let consumer: &Consumer = self.consumers.running(cancel.consumer_tag.as_bytes())?;
+        Some(consumer.queue_index)
+    }
+
     pub(in crate::proto) fn get(
         &mut self,
         request: RequestId,
@@ -140,8 +147,8 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) {
         let queue_type: KnownType = shared.queue_types.type_of(&get.queue);
-        self.sent.read_from(&get.queue, queue_type);
         let mut rpc: Rpc = self.rpc(Some(request), get);
+        rpc.queue_index = self.held_back.read_from(&get.queue, queue_type);
         rpc.no_ack = get.no_ack;
         self.queue(rpc, shared);
     }
@@ -210,11 +217,15 @@ impl<P: PublishData> Channel<P> {
             return self.settle_around_too_large(delivery_tag, how, shared);
         }
         let mode = &mut self.mode;
-        self.unsettled.settle(delivery_tag, multiple, |delivery| {
+        let mut count = self.held_back.settlement(how, &shared.broker);
+        let on_settled = move |delivery: Delivered| {
+            count(delivery.queue);
             if let Mode::Tx(transaction) = mode {
                 transaction.settled(delivery, multiple);
             }
-        });
+        };
+        self.unsettled.settle(delivery_tag, multiple, on_settled);
+        self.sent.settlement();
         // While a transaction ends, its rollback may yet make earlier deliveries unsettled again.
         match (how, multiple, self.is_deferring()) {
             (Settle::Ack, false, false) if shared.joins_acks => {
@@ -235,7 +246,6 @@ impl<P: PublishData> Channel<P> {
 
     #[inline]
     fn ack_at_next_write(&mut self, delivery_tag: u64, shared: &mut Shared<P>) {
-        self.sent.settlement(Settle::Ack, &shared.broker);
         self.acks.push(delivery_tag, self.joinable_below());
         if self.acks.is_full() {
             self.send_acks(shared);
@@ -311,7 +321,6 @@ impl<P: PublishData> Channel<P> {
         how: Settle,
         shared: &mut Shared<P>,
     ) {
-        self.sent.settlement(how, &shared.broker);
         match how {
             Settle::Ack => self.respond(&ack(delivery_tag, multiple), shared),
             Settle::Nack { requeue } => {

@@ -13,6 +13,7 @@ use crate::outcome::{FollowedBy, Returned};
 use crate::proto::delivery::{Delivery, DeliveryHead, DeliveryTag, Origin, Settle, short};
 use crate::proto::event::{Event, Reply};
 use crate::proto::publishes::{IncomingReturn, PublishData, ReturnOf};
+use crate::proto::unsettled::Delivered;
 
 /// Content headers up to this size are not charged to `assembly_bytes`.
 const SMALL_HEADER: usize = 1024;
@@ -88,7 +89,7 @@ impl<P: PublishData> Channel<P> {
         self.highest_tag = self.highest_tag.max(ok.delivery_tag);
         let needs_ack: bool = !get.no_ack;
         if needs_ack {
-            self.unsettled.insert(ok.delivery_tag)?;
+            self.unsettled.insert(ok.delivery_tag, get.queue_index)?;
         }
         let origin = Origin::Get {
             message_count: ok.message_count,
@@ -220,14 +221,14 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) -> bool {
         let DeliveryTag { tag, needs_ack, .. } = delivery.tag();
-        if !needs_ack || !self.unsettled.contains(tag) {
+        let Some(delivered) = self.unsettled.get(tag).filter(|_| needs_ack) else {
             return false;
-        }
+        };
         self.unsettled.settle(tag, false, |_| {});
         // RabbitMQ before 4.0 closes the connection (540) if the client nacks a message from a stream.
         let should_requeue = !self.consumers.may_be_from_stream(delivery);
         match should_requeue {
-            true => self.requeue(tag, shared),
+            true => self.requeue(delivered, shared),
             false => {
                 self.unsettled.lose_track();
                 self.unsettled.note_stream();
@@ -238,16 +239,17 @@ impl<P: PublishData> Channel<P> {
 
     /// Sends a nack to requeue a delivery that the program has dropped. In a transaction, also records the tag, because
     /// a rollback undoes the nack and the client must send it again.
-    pub(super) fn requeue(&mut self, tag: u64, shared: &mut Shared<P>) {
+    pub(super) fn requeue(&mut self, delivery: Delivered, shared: &mut Shared<P>) {
         if let Mode::Tx(transaction) = &mut self.mode
-            && !transaction.requeued(tag)
+            && !transaction.requeued(delivery)
         {
             self.unsettled.lose_track();
         }
-        self.sent
-            .settlement(Settle::Nack { requeue: true }, &shared.broker);
+        self.sent.settlement();
+        let how: Settle = Settle::Nack { requeue: true };
+        self.held_back.settlement(how, &shared.broker)(delivery.queue);
         let nack = basic::Nack {
-            delivery_tag: tag,
+            delivery_tag: delivery.tag,
             requeue: true,
             ..Default::default()
         };

@@ -8,10 +8,14 @@ use crate::error::{CloseCause, Violation};
 use crate::proto::consumers::Consumer;
 use crate::proto::delivery::{Delivery, Recipient};
 use crate::proto::event::Event;
+use crate::proto::held_back::QueueIndex;
 use crate::proto::ids::ConsumerId;
 use crate::proto::publishes::PublishData;
 use crate::proto::queue_types::KnownType;
 use crate::proto::rpc::{Deadline, Rpc};
+
+/// Who gets a delivery, and the queue for which it has to be settled, unless it needs no ack.
+type Route = (Recipient, Option<QueueIndex>);
 
 /// What has arrived before a consume-ok, and may belong to that consumer.
 #[derive(Debug, Default)]
@@ -36,47 +40,47 @@ impl<P: PublishData> Channel<P> {
         if self.past == Past::MayDeliver {
             // The earlier channel may have had the same consumer tag, but its delivery tags leave a gap.
             if deliver.delivery_tag > self.highest_tag.saturating_add(1) {
-                return Ok(self.route_to_the_past());
+                return Ok((self.route_to_the_past(), false));
             }
             self.highest_tag = self.highest_tag.max(deliver.delivery_tag);
         }
         let tag: &ShortStr<'_> = &deliver.consumer_tag;
-        let (recipient, needs_ack) = match self.consumers.running(tag.as_bytes()) {
-            Some(consumer) => (consumer.recipient(), consumer.needs_acks),
+        let (recipient, acks_to): Route = match self.consumers.running(tag.as_bytes()) {
+            Some(consumer) => (consumer.recipient(), consumer.acks_to()),
             None => self.route_early_or_late(tag),
         };
-        if needs_ack {
-            self.unsettled.insert(deliver.delivery_tag)?;
+        if let Some(queue) = acks_to {
+            self.unsettled.insert(deliver.delivery_tag, queue)?;
         }
-        Ok((recipient, needs_ack))
+        Ok((recipient, acks_to.is_some()))
     }
 
     #[cold]
-    fn route_early_or_late(&mut self, tag: &ShortStr<'_>) -> (Recipient, bool) {
+    fn route_early_or_late(&mut self, tag: &ShortStr<'_>) -> Route {
         let Some(starting) = self.starting_consumer(tag) else {
             return self.route_late(tag);
         };
         let early: &mut Early = self.early.get_or_insert_default();
         early.tags.push(tag.clone().into_owned());
-        (starting.recipient(), false)
+        (starting.recipient(), None)
     }
 
-    fn route_late(&mut self, tag: &ShortStr<'_>) -> (Recipient, bool) {
+    fn route_late(&mut self, tag: &ShortStr<'_>) -> Route {
         match self.consumers.ended(tag.as_bytes()) {
-            Some(ended) => (ended.recipient(), ended.needs_acks),
+            Some(ended) => (ended.recipient(), ended.acks_to()),
             None if self.past == Past::Unused => {
                 self.consumers.may_have_had_stream = true;
-                (Recipient::Nobody, true)
+                (Recipient::Nobody, Some(QueueIndex::NONE))
             }
-            None => self.route_to_the_past(),
+            None => (self.route_to_the_past(), None),
         }
     }
 
     /// Discards a delivery of an earlier channel. A nack for it would hit one of this channel.
     #[cold]
-    fn route_to_the_past(&mut self) -> (Recipient, bool) {
+    fn route_to_the_past(&mut self) -> Recipient {
         self.unsettled.lose_track();
-        (Recipient::Nobody, false)
+        Recipient::Nobody
     }
 
     /// Returns the consumer that waits for its consume-ok, if that can name this tag.
@@ -200,13 +204,14 @@ impl<P: PublishData> Channel<P> {
         for (tag, mut delivery) in early.tags.into_iter().zip(early.deliveries) {
             // On RabbitMQ, only a stream delivers early, and only other queues deliver late.
             let is_own: bool = tag == *started && (!is_reused || delivery.may_be_from_stream());
-            let (recipient, needs_ack) = match self.consumers.running(tag.as_bytes()) {
-                Some(consumer) if is_own => (consumer.recipient(), consumer.needs_acks),
+            let (recipient, acks_to): Route = match self.consumers.running(tag.as_bytes()) {
+                Some(consumer) if is_own => (consumer.recipient(), consumer.acks_to()),
                 Some(_) | None => self.route_late(&tag),
             };
-            if needs_ack {
+            if let Some(queue) = acks_to {
                 delivery.require_ack();
-                self.unsettled.insert_overtaken(delivery.tag().number())?;
+                self.unsettled
+                    .insert_overtaken(delivery.tag().number(), queue)?;
                 self.unsettled.note_if_too_large(&delivery, &self.consumers);
             } else if !is_own {
                 // Another broker may have meant the new consumer, so no later ack may cover it.
@@ -287,7 +292,9 @@ impl<P: PublishData> Channel<P> {
         let prefetch: u16 = self.prefetch.unwrap_or(0);
         match consumer.queue_type {
             KnownType::Stream => self.unsettled.note_stream(),
-            KnownType::Quorum => self.sent.quorum_consumer_ended(prefetch),
+            KnownType::Quorum => self
+                .held_back
+                .quorum_consumer_ended(consumer.queue_index, prefetch),
             KnownType::Unknown | KnownType::Classic | KnownType::ClassicOrQuorum => {}
         }
         consumer.id()

@@ -23,6 +23,7 @@ use super::{Channel, Mode, Shared, encode};
 use crate::error::Violation;
 use crate::message::Publication;
 use crate::proto::event::Event;
+use crate::proto::held_back::QueueIndex;
 use crate::proto::ids::PublishSeq;
 use crate::proto::publication;
 use crate::proto::publishes::PublishData;
@@ -217,12 +218,17 @@ impl<P: PublishData> Channel<P> {
             method,
             frame,
             prefetch,
+            queue_index,
             is_alone,
         } = rpc;
         self.send_acks(shared);
         // Its reply says nothing about what is deferred.
         if !self.deferred.waits_for_request() {
-            self.sent.request(method, is_alone);
+            if is_alone {
+                self.sent.request();
+            }
+            let queue: QueueIndex = self.queue_of_cancel().unwrap_or(queue_index);
+            self.held_back.request(method, queue);
         }
         match prefetch {
             Some(count) if method == MethodId::BASIC_QOS => self.shared_prefetch = count,

@@ -249,7 +249,7 @@ impl<P: PublishData> Channel<P> {
             match &mut self.mode {
                 // The rollback has made this delivery unsettled. However, a deferred ack or nack
                 // with `multiple` settles it again as part of the next transaction.
-                Mode::Tx(next) if next.covers(delivery) => next.settled(delivery, true),
+                Mode::Tx(next) if next.covers(delivery.tag) => next.settled(delivery, true),
                 Mode::Tx(_) | Mode::Plain | Mode::Selecting(_) | Mode::Confirm(_) => {
                     self.unsettled.restore(delivery)
                 }

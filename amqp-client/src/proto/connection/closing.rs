@@ -11,9 +11,9 @@ use crate::proto::after;
 use crate::proto::buffers::Buffers;
 use crate::proto::event::Event;
 use crate::proto::handshake::Handshake;
+use crate::proto::held_back::Wait;
 use crate::proto::ids::ChannelId;
 use crate::proto::publishes::PublishData;
-use crate::proto::sent::Wait;
 
 impl<P: PublishData> Connection<P> {
     /// Starts to close the connection. The connection first waits for outstanding confirms and commits, and on RabbitMQ

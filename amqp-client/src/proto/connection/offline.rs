@@ -7,6 +7,7 @@ use crate::config::ConnectOptions;
 use crate::proto::channel::Channel;
 use crate::proto::channel::life::{Life, Past};
 use crate::proto::delivery::DeliveryTag;
+use crate::proto::held_back::QueueIndex;
 use crate::proto::publishes::PublishData;
 
 impl<P: PublishData> Connection<P> {
@@ -25,7 +26,7 @@ impl<P: PublishData> Connection<P> {
         );
         channel.life = Life::Open;
         // Only a tag that does not ascend is refused, and this is the first.
-        let _ = channel.unsettled.insert(tag);
+        let _ = channel.unsettled.insert(tag, QueueIndex::NONE);
         connection.channels.push(Some(Box::new(channel)));
         connection.shared.outgoing.discard();
         connection

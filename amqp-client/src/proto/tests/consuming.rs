@@ -31,7 +31,7 @@ impl Session {
     }
 
     /// Takes the deliveries from the events.
-    fn deliveries(&mut self) -> Vec<(ConsumerId, DeliveryTag)> {
+    pub(super) fn deliveries(&mut self) -> Vec<(ConsumerId, DeliveryTag)> {
         let delivered = |event| match event {
             Event::Delivered(consumer, delivery) => (consumer, delivery.tag()),
             other => panic!("{other:?}"),

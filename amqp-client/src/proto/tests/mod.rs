@@ -30,6 +30,7 @@ mod consuming;
 mod cuts;
 mod flow;
 mod handshake;
+mod held_back;
 mod hostile;
 mod late_frames;
 mod order;
