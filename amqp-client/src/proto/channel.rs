@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use amqp_codec::content::Assembler;
 use amqp_codec::link::{Backlog, Outgoing};
-use amqp_codec::{MethodFields, MethodId, basic, channel, confirm, frame, queue, tx};
+use amqp_codec::{MethodFields, MethodId, ShortStr, basic, channel, confirm, frame, queue, tx};
 
 use self::deliveries::Early;
 use self::life::{Life, Past};
@@ -286,6 +286,17 @@ impl<P: PublishData> Channel<P> {
         self.queue(self.rpc(Some(request), method), shared);
     }
 
+    /// Like [`call`](Self::call), for a method whose answer can tell that `queue` is gone.
+    pub(super) fn call_for_queue(
+        &mut self,
+        request: RequestId,
+        method: &impl MethodFields,
+        queue: &ShortStr<'_>,
+        shared: &mut Shared<P>,
+    ) {
+        self.queue(self.rpc_for_queue(Some(request), method, queue), shared);
+    }
+
     pub(super) fn declare_queue(
         &mut self,
         request: RequestId,
@@ -293,7 +304,7 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) {
         let queue_type: KnownType = KnownType::after(declare);
-        let mut rpc: Rpc = self.rpc(Some(request), declare);
+        let mut rpc: Rpc = self.rpc_for_queue(Some(request), declare, &declare.queue);
         rpc.declares = (queue_type == KnownType::Quorum || !declare.passive).then_some(queue_type);
         self.queue(rpc, shared);
     }
@@ -344,6 +355,18 @@ impl<P: PublishData> Channel<P> {
         let mut frame = Vec::new();
         encode(self.id.number, method, &mut frame);
         Rpc::new(request, M::ID, frame)
+    }
+
+    fn rpc_for_queue(
+        &self,
+        request: Option<RequestId>,
+        method: &impl MethodFields,
+        queue: &ShortStr<'_>,
+    ) -> Rpc {
+        Rpc {
+            queue: queue.clone().into_owned(),
+            ..self.rpc(request, method)
+        }
     }
 
     /// Abandons a request whose caller no longer waits for the reply.

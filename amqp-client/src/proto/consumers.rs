@@ -39,10 +39,11 @@ pub(super) struct Consumers {
     pub(super) may_have_had_stream: bool,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(super) struct Consumer {
     life: Life,
     needs_acks: bool,
+    pub(super) queue: ShortStr<'static>,
     /// Its arguments or the declaration tell, or else the headers of its first delivery.
     pub(super) queue_type: KnownType,
     pub(super) queue_index: QueueIndex,
@@ -91,6 +92,7 @@ impl Consumer {
         Consumer {
             life: Life::Starting(id),
             needs_acks: !consume.no_ack,
+            queue: consume.queue.clone().into_owned(),
             queue_type: match declared {
                 _ if consume.arguments.contains_key(STREAM_OFFSET) => KnownType::Stream,
                 // Without an offset, basic.recover is refused only after the first delivery.
@@ -101,9 +103,8 @@ impl Consumer {
         }
     }
 
-    pub(super) fn after(self, trigger: Trigger) -> Self {
-        let life: Life = self.life.next(trigger);
-        Consumer { life, ..self }
+    pub(super) fn advance(&mut self, trigger: Trigger) {
+        self.life = self.life.next(trigger);
     }
 
     /// Returns the id if the program still takes the consumer's deliveries.
@@ -141,8 +142,14 @@ impl Consumer {
 
 impl Consumers {
     /// Registers a new consumer. `id` is that of [`Trigger::ConsumeOk`].
-    pub(super) fn start(&mut self, tag: ShortStr<'static>, new: Consumer, id: Option<ConsumerId>) {
-        self.by_tag.insert(tag, new.after(Trigger::ConsumeOk(id)));
+    pub(super) fn start(
+        &mut self,
+        tag: ShortStr<'static>,
+        mut new: Consumer,
+        id: Option<ConsumerId>,
+    ) {
+        new.advance(Trigger::ConsumeOk(id));
+        self.by_tag.insert(tag, new);
     }
 
     /// Returns the consumer with this tag that has started and not ended.
@@ -161,7 +168,7 @@ impl Consumers {
     /// Marks a consumer as dropped by the program. Returns its tag, for basic.cancel.
     pub(super) fn forget(&mut self, id: ConsumerId) -> Option<ShortStr<'static>> {
         let (tag, consumer) = self.find(id)?;
-        *consumer = consumer.after(Trigger::Dropped);
+        consumer.advance(Trigger::Dropped);
         Some(tag.clone())
     }
 
@@ -172,7 +179,8 @@ impl Consumers {
             self.ended.pop_front();
         }
         self.may_have_had_stream |= consumer.may_read_stream();
-        let ended: Consumer = consumer.after(Trigger::CancelOk);
+        let mut ended: Consumer = consumer.clone();
+        ended.advance(Trigger::CancelOk);
         self.ended.push_back((tag, ended));
         Some(consumer)
     }

@@ -1,4 +1,7 @@
 //! What the declarations of a connection tell about the types of its queues.
+//!
+//! Somebody else can replace a queue with one of another type. So a type is forgotten when the
+//! connection deletes the queue, when a call finds it missing, or when the server cancels a consumer.
 
 use std::collections::BTreeMap;
 
@@ -60,6 +63,10 @@ impl<T: Copy> ByQueue<T> {
             self.0.pop_first();
         }
         self.0.insert(queue.clone().into_owned(), value);
+    }
+
+    pub(super) fn forget(&mut self, queue: &ShortStr<'_>) {
+        self.0.remove(queue.as_bytes());
     }
 }
 

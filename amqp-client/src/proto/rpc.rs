@@ -42,7 +42,9 @@ pub(super) struct Rpc {
     pub(super) consumer_tag: ShortStr<'static>,
     /// The consumer that a basic.consume starts.
     pub(super) consumer: Option<Consumer>,
-    /// The queue of a basic.get.
+    /// The queue that the method names, if any.
+    pub(super) queue: ShortStr<'static>,
+    /// The index of that queue, for a basic.get.
     pub(super) queue_index: QueueIndex,
     /// What the reply to a queue.declare proves about its queue.
     pub(super) declares: Option<KnownType>,
@@ -62,6 +64,7 @@ impl Rpc {
             prefetch: None,
             consumer_tag: ShortStr::EMPTY,
             consumer: None,
+            queue: ShortStr::EMPTY,
             queue_index: QueueIndex::NONE,
             declares: None,
             position: 0,
@@ -260,12 +263,12 @@ impl RpcQueue {
     pub(super) fn forget_consumer(&mut self, id: ConsumerId) {
         let starting = self.queue.iter_mut().flat_map(|rpc| &mut rpc.consumer);
         for consumer in starting.filter(|consumer| consumer.id() == Some(id)) {
-            *consumer = consumer.after(Trigger::Dropped);
+            consumer.advance(Trigger::Dropped);
         }
     }
 
     pub(super) fn starts_a_stream_consumer(&self) -> bool {
-        let mut consumers = self.queue.iter().filter_map(|rpc| rpc.consumer);
+        let mut consumers = self.queue.iter().flat_map(|rpc| &rpc.consumer);
         consumers.any(|consumer| consumer.queue_type == KnownType::Stream)
     }
 

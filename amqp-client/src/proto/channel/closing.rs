@@ -7,6 +7,7 @@ use amqp_codec::{Method, MethodId, ReplyCode, ShortStr, channel};
 
 use super::life::{Answer, Life, Past, Sends, Trigger};
 use super::{Channel, Mode, Shared, encode};
+use crate::error::reason::Reason;
 use crate::error::{CloseCause, Closed, Initiator, Refiner, RequestError, UsageError, Violation};
 use crate::outcome::UnknownReason;
 use crate::proto::after;
@@ -208,6 +209,13 @@ impl<P: PublishData> Channel<P> {
         let answer: Answer = self.answer_if_crossed(&closed, shared);
         if closed.is_answer && self.sent.refusable != Refusable::NoWaitMethods {
             self.sent.request_answered();
+        }
+        if closed.is_answer
+            && closed.code == ReplyCode::NOT_FOUND
+            && matches!(closed.reason, Reason::NoQueue | Reason::Other)
+            && let Some(rpc) = self.rpcs.awaited()
+        {
+            shared.queue_types.forget(&rpc.queue);
         }
         self.note_loss(UsageError::ChannelClosed(closed.clone()), shared);
         if !self.life.has_ended() {

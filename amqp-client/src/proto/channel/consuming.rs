@@ -58,7 +58,7 @@ impl<P: PublishData> Channel<P> {
             prefetch,
             consumer: Some(consumer),
             no_ack: consume.no_ack,
-            ..self.rpc(request, &consume)
+            ..self.rpc_for_queue(request, &consume, &consume.queue)
         }
     }
 
@@ -147,7 +147,7 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) {
         let queue_type: KnownType = shared.queue_types.type_of(&get.queue);
-        let mut rpc: Rpc = self.rpc(Some(request), get);
+        let mut rpc: Rpc = self.rpc_for_queue(Some(request), get, &get.queue);
         rpc.queue_index = self.held_back.read_from(&get.queue, queue_type);
         rpc.no_ack = get.no_ack;
         self.queue(rpc, shared);

@@ -60,9 +60,10 @@ impl<P: PublishData> Channel<P> {
         let Some(starting) = self.starting_consumer(tag) else {
             return self.route_late(tag);
         };
+        let recipient: Recipient = starting.recipient();
         let early: &mut Early = self.early.get_or_insert_default();
         early.tags.push(tag.clone().into_owned());
-        (starting.recipient(), None)
+        (recipient, None)
     }
 
     fn route_late(&mut self, tag: &ShortStr<'_>) -> Route {
@@ -84,13 +85,13 @@ impl<P: PublishData> Channel<P> {
     }
 
     /// Returns the consumer that waits for its consume-ok, if that can name this tag.
-    fn starting_consumer(&self, tag: &ShortStr<'_>) -> Option<Consumer> {
+    fn starting_consumer(&self, tag: &ShortStr<'_>) -> Option<&Consumer> {
         let rpc: &Rpc = self.rpcs.awaited()?;
         let is_possible: bool = match rpc.consumer_tag.is_empty() {
             true => self.consumers.ended(tag.as_bytes()).is_none(),
             false => rpc.consumer_tag == *tag,
         };
-        rpc.consumer.filter(|_| is_possible)
+        rpc.consumer.as_ref().filter(|_| is_possible)
     }
 
     /// Handles a complete delivery.
@@ -165,7 +166,7 @@ impl<P: PublishData> Channel<P> {
         // A tag may be reused if a cancel is already queued for the consumer that had the tag.
         let is_taken: bool = is_running && !self.rpcs.cancels(&tag);
         let rpc: Option<&Rpc> = self.rpcs.awaited_for(&tag).filter(|_| !is_taken);
-        let Some(&Rpc {
+        let Some(Rpc {
             consumer: Some(consumer),
             request,
             ..
@@ -178,7 +179,7 @@ impl<P: PublishData> Channel<P> {
             };
         };
         let id: Option<ConsumerId> = request.map(ConsumerId);
-        self.consumers.start(tag.clone(), consumer, id);
+        self.consumers.start(tag.clone(), consumer.clone(), id);
         let early: Early = *self.early.take().unwrap_or_default();
         let is_cancelled: bool = early.cancelled.as_ref() == Some(&tag);
         // The request stays in the queue meanwhile, so that a violation fails it.
@@ -250,7 +251,11 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
         let tag: &ShortStr<'_> = &cancel.consumer_tag;
-        if self.consumers.running(tag.as_bytes()).is_none() {
+        let running: Option<&Consumer> = self.consumers.running(tag.as_bytes());
+        if let Some(consumer) = running.or_else(|| self.starting_consumer(tag)) {
+            shared.queue_types.forget(&consumer.queue);
+        }
+        if running.is_none() {
             if self.starting_consumer(tag).is_some() {
                 self.early.get_or_insert_default().cancelled = Some(tag.clone().into_owned());
             }

@@ -190,8 +190,10 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
         let rpc = self.take_answered_rpc(method.id())?;
-        if let (Some(queue_type), Method::QueueDeclareOk(ok)) = (rpc.declares, method) {
-            shared.queue_types.set(&ok.queue, queue_type);
+        match (method, rpc.declares) {
+            (Method::QueueDeclareOk(ok), Some(known)) => shared.queue_types.set(&ok.queue, known),
+            (Method::QueueDeleteOk(_), _) => shared.queue_types.forget(&rpc.queue),
+            _ => {}
         }
         self.reply_as_is(&rpc, method, shared);
         Ok(())

@@ -206,6 +206,101 @@ fn a_declared_type_outranks_the_header_of_a_stream() {
 }
 
 #[test]
+fn a_type_is_forgotten_when_its_queue_is_gone() {
+    type Step = fn(&mut Session, ChannelId);
+    fn delete(queue: &str, no_wait: bool) -> queue::Delete<'static> {
+        queue::Delete {
+            queue: text(queue),
+            no_wait,
+            ..Default::default()
+        }
+    }
+    fn consume(session: &mut Session, id: ChannelId) {
+        let consume = basic::Consume {
+            queue: text("q"),
+            ..Default::default()
+        };
+        session.call(id, consume);
+    }
+    fn refuse_bind(session: &mut Session, id: ChannelId, why: &'static str) {
+        let bind = queue::Bind {
+            queue: text("q"),
+            ..Default::default()
+        };
+        session.call(id, bind);
+        refuse(session, MethodId::QUEUE_BIND, why);
+    }
+    fn refuse(session: &mut Session, method: MethodId, why: &'static str) {
+        let close = channel::Close {
+            reply_code: ReplyCode::NOT_FOUND,
+            reply_text: text(why),
+            class_id: method.class,
+            method_id: method.method,
+        };
+        session.feed(wire().method(1, close));
+    }
+    const NO_QUEUE: &str = "NOT_FOUND - no queue 'q' in vhost '/'";
+    let gone: [Step; 5] = [
+        |session, id| {
+            session.call(id, delete("q", false));
+            session.feed(wire().method(1, queue::DeleteOk::default()));
+        },
+        |session, id| session.view(id).send(&delete("q", true)).unwrap(),
+        |session, id| refuse_bind(session, id, NO_QUEUE),
+        |session, id| {
+            consume(session, id);
+            refuse(session, MethodId::BASIC_CONSUME, NO_QUEUE);
+        },
+        |session, id| {
+            consume(session, id);
+            let cancel = basic::Cancel {
+                consumer_tag: text("old"),
+                no_wait: true,
+                ..Default::default()
+            };
+            session.feed(consume_ok("old").method(1, cancel));
+            session.feed_cancel_ok("old");
+        },
+    ];
+    let still_there: [Step; 3] = [
+        |session, id| session.view(id).send(&delete("other", true)).unwrap(),
+        |session, id| refuse_bind(session, id, "NOT_FOUND - no exchange 'x' in vhost '/'"),
+        |session, id| {
+            refuse_bind(
+                session,
+                id,
+                "NOT_FOUND - home node 'n' of queue 'q' is down",
+            )
+        },
+    ];
+    let may_be_a_stream_after = |step: Step| {
+        let (mut session, mut id) = Session::on(RABBITMQ);
+        let declare = queue::Declare {
+            queue: text("q"),
+            arguments: table! { "x-queue-type" => "classic" },
+            ..Default::default()
+        };
+        let ok = queue::DeclareOk {
+            queue: text("q"),
+            ..Default::default()
+        };
+        session.call(id, declare);
+        session.feed(wire().method(1, ok));
+        step(&mut session, id);
+        session.sent();
+        session.events();
+        if session.conn.channel(id).is_err() {
+            id = session.channel();
+        }
+        consume(&mut session, id);
+        session.feed(consume_ok("c").streamed("c", 1));
+        session.recover(id).is_err()
+    };
+    assert_eq!(gone.map(may_be_a_stream_after), [true; 5]);
+    assert_eq!(still_there.map(may_be_a_stream_after), [false; 3]);
+}
+
+#[test]
 fn recover_is_refused_while_it_would_hit_a_stream() {
     let refused = Err(UsageError::NotForStreams(MethodId::BASIC_RECOVER));
     let (mut session, id) = Session::on(RABBITMQ);

@@ -1,6 +1,6 @@
 //! Sends any method of the codec, without letting it bypass the channel's state.
 
-use amqp_codec::{Direction, Limits, Method, MethodFields, MethodId, basic};
+use amqp_codec::{Direction, Limits, Method, MethodFields, MethodId, basic, queue};
 
 use super::ChannelView;
 use crate::config::ConfirmOptions;
@@ -52,6 +52,18 @@ impl<P: PublishData> ChannelView<'_, P> {
             (Some(Method::BasicGet(get)), _) => return self.get(request, &get),
             (Some(Method::QueueDeclare(declare)), _) => {
                 self.channel.declare_queue(request, &declare, self.shared);
+                return Ok(());
+            }
+            (
+                Some(
+                    Method::QueueDelete(queue::Delete { queue, .. })
+                    | Method::QueuePurge(queue::Purge { queue, .. })
+                    | Method::QueueBind(queue::Bind { queue, .. }),
+                ),
+                _,
+            ) => {
+                self.channel
+                    .call_for_queue(request, method, &queue, self.shared);
                 return Ok(());
             }
             (Some(Method::BasicQos(qos)), _) if qos.global && qos.prefetch_size == 0 => {
@@ -120,6 +132,10 @@ impl<P: PublishData> ChannelView<'_, P> {
                 if KnownType::after(&declare) == KnownType::Quorum =>
             {
                 self.note_quorum_queue(&declare.queue);
+                self.channel.send(method, self.shared);
+            }
+            Some(Method::QueueDelete(delete)) => {
+                self.shared.queue_types.forget(&delete.queue);
                 self.channel.send(method, self.shared);
             }
             _ => self.channel.send(method, self.shared),
