@@ -94,6 +94,10 @@ impl Rpc {
     pub(super) fn is_cancel(&self) -> bool {
         self.method == MethodId::BASIC_CANCEL
     }
+
+    fn ends_transaction(&self) -> bool {
+        matches!(self.method, MethodId::TX_COMMIT | MethodId::TX_ROLLBACK)
+    }
 }
 
 /// When a request times out. The calls that make requests take no time, so the deadline starts afterwards.
@@ -274,8 +278,20 @@ impl RpcQueue {
 
     /// The number of commits and rollbacks without a reply.
     pub(super) fn commits_and_rollbacks(&self) -> usize {
-        let ends = |rpc: &&Rpc| matches!(rpc.method, MethodId::TX_COMMIT | MethodId::TX_ROLLBACK);
-        self.queue.iter().filter(ends).count()
+        self.queue
+            .iter()
+            .filter(|rpc| rpc.ends_transaction())
+            .count()
+    }
+
+    /// The position of the first commit or rollback without a reply.
+    pub(super) fn next_commit_or_rollback(&self) -> Option<Position> {
+        Some(
+            self.queue
+                .iter()
+                .find(|rpc| rpc.ends_transaction())?
+                .position,
+        )
     }
 
     /// Whether a method may be waiting for the reply to an earlier one.

@@ -99,10 +99,30 @@ impl<P: PublishData> Channel<P> {
         matches!(&self.mode, Mode::Tx(transaction) if transaction.is_ending())
     }
 
+    /// The position of the commit or rollback whose reply holds back later frames, if any.
+    fn end_of_transaction(&self) -> Option<Position> {
+        match self.is_ending_transaction() {
+            true => self.rpcs.next_commit_or_rollback(),
+            false => None,
+        }
+    }
+
+    /// Whether a frame behind `request` waits for a commit or rollback, and for no later request.
+    fn follows_transaction(&self, request: Option<Position>) -> bool {
+        self.end_of_transaction()
+            .is_some_and(|end| request <= Some(end))
+    }
+
+    /// Like [`request_ahead`](Self::request_ahead). Behind a commit, what was deferred can outlast
+    /// its abandoned request.
+    fn ahead_of_no_wait(&self) -> Option<Position> {
+        self.request_ahead().max(self.deferred.last())
+    }
+
     /// Sends a method of the program that has no reply.
     pub(in crate::proto) fn send(&mut self, method: &impl MethodFields, shared: &mut Shared<P>) {
         self.sent.may_be_refused(Refusable::NoWaitMethods);
-        self.send_behind(self.request_ahead(), method, shared);
+        self.send_behind(self.ahead_of_no_wait(), method, shared);
     }
 
     /// Sends an ack, a nack, a reject, or an answer to a method of the server.
@@ -131,7 +151,7 @@ impl<P: PublishData> Channel<P> {
         }
         let put = |buf: &mut Vec<u8>| encode(number, method, buf);
         match request {
-            _ if self.is_ending_transaction() => put(&mut self.deferred.after_transaction),
+            _ if self.follows_transaction(request) => put(&mut self.deferred.after_transaction),
             Some(request) => self.deferred.add_frames(request, put),
             None => shared.outgoing.frames(&mut self.backlog, put),
         }
@@ -153,12 +173,13 @@ impl<P: PublishData> Channel<P> {
         let frames: Vec<u8> = std::mem::take(&mut self.deferred.after_transaction);
         self.write(Output::Frames(frames), shared);
         self.hold_for_next_commit_or_rollback();
+        self.send_due(shared);
     }
 
     /// Sets the prefetch for a consumer that is started with no-wait.
     pub(super) fn send_prefetch(&mut self, prefetch: Option<u16>, shared: &mut Shared<P>) {
-        match self.request_ahead() {
-            Some(request) if !self.is_ending_transaction() => {
+        match self.ahead_of_no_wait() {
+            Some(request) if !self.follows_transaction(Some(request)) => {
                 self.deferred
                     .outputs
                     .push_back((request, Output::Prefetch(prefetch)));
@@ -255,6 +276,9 @@ impl<P: PublishData> Channel<P> {
     }
 
     fn send_deferred_before(&mut self, unsent: Position, shared: &mut Shared<P>) {
+        let unsent: Position = self
+            .end_of_transaction()
+            .map_or(unsent, |end| end.min(unsent));
         while self
             .deferred
             .outputs

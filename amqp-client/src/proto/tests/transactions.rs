@@ -1,5 +1,5 @@
 use super::*;
-use amqp_codec::tx;
+use amqp_codec::{queue, tx};
 
 pub(super) fn tx_channel() -> (Session, ChannelId) {
     let mut session = Session::open();
@@ -107,6 +107,53 @@ fn nothing_is_sent_while_a_commit_is_pending() {
     session.feed(wire().method(1, tx::CommitOk {}));
     assert_eq!(session.sent(), ["1 basic.ack 2", "1 basic.qos"]);
     session.publish(id, plain("x"));
+}
+
+#[test]
+fn a_no_wait_method_stays_behind_the_requests_that_follow_a_commit() {
+    let no_wait_bind = |session: &mut Session, id| {
+        let bind = queue::Bind {
+            no_wait: true,
+            ..Default::default()
+        };
+        session.view(id).send(&bind).unwrap();
+    };
+    let sent_after_commit_ok = |session: &mut Session| {
+        session.feed(wire().method(1, tx::CommitOk {}));
+        session.sent()
+    };
+
+    let (mut session, id) = tx_channel();
+    session.commit(id);
+    session.call(id, queue::Declare::default());
+    no_wait_bind(&mut session, id);
+    assert_eq!(session.sent(), ["1 tx.commit"]);
+    assert_eq!(
+        sent_after_commit_ok(&mut session),
+        ["1 queue.declare", "1 queue.bind"]
+    );
+
+    // It also waits for the reply to a second commit.
+    let (mut session, id) = tx_channel();
+    session.commit(id);
+    session.commit(id);
+    no_wait_bind(&mut session, id);
+    assert_eq!(session.sent(), ["1 tx.commit"]);
+    assert_eq!(sent_after_commit_ok(&mut session), ["1 tx.commit"]);
+    assert_eq!(sent_after_commit_ok(&mut session), ["1 queue.bind"]);
+
+    // Without the abandoned request, it still waits for the commit, and keeps its place.
+    let (mut session, id) = tx_channel();
+    session.commit(id);
+    let declare = session.call(id, queue::Declare::default());
+    no_wait_bind(&mut session, id);
+    session.view(id).abandon(declare);
+    session.consume_no_wait(id, "c").unwrap();
+    assert_eq!(session.sent(), ["1 tx.commit"]);
+    assert_eq!(
+        sent_after_commit_ok(&mut session),
+        ["1 queue.bind", "1 basic.consume no-wait"]
+    );
 }
 
 #[test]
