@@ -218,6 +218,9 @@ impl ClientOptions {
     ///   does not say so. Above 80%, a commit into a queue that is not declared as classic passes
     ///   only if the client can rule that out. Another publisher can therefore stop a subscription
     ///   that feeds its own queue, while health stays ready. Subscribe again, or raise the limit.
+    /// - A quorum queue leaves pending dead letters and delayed retries out of its length, but
+    ///   counts them against its limit. If the topology gives a queue at-least-once dead letters or
+    ///   delayed retries, commits therefore always stop at 80%.
     /// - Behind a plugin's exchange, or one that is not in the topology, a message counts for every
     ///   bound queue.
     ///
@@ -225,7 +228,8 @@ impl ClientOptions {
     ///
     /// - its binding is not in the topology, or only in a passive one
     /// - its overflow is `reject-publish-dlx`
-    /// - its messages are larger than estimated, or it holds dead letters or delayed retries
+    /// - its messages are larger than estimated
+    /// - its dead letters and delayed retries take over 20% of its limit, or come from a policy
     /// - it has gone over its limit unseen, and is still above 80%
     ///
     /// On RabbitMQ, a `Transaction` does not check a queue that is declared as classic. The broker

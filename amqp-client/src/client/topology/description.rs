@@ -81,6 +81,9 @@ pub(in crate::client) struct QueueFacts {
     pub(in crate::client) max_length_bytes: Option<u64>,
     /// Whether the overflow is `reject-publish`. `reject-publish-dlx` does not count.
     pub(in crate::client) rejects_publish: bool,
+    /// Whether it can hold dead letters or delayed retries. These count against the limits of a
+    /// quorum queue, but not in the length that it reports.
+    pub(in crate::client) hides_messages: bool,
     pub(in crate::client) single_active: bool,
     pub(in crate::client) auto_delete: bool,
     pub(in crate::client) delivery_limit: Option<u64>,
@@ -102,6 +105,9 @@ impl QueueFacts {
             max_length: number("x-max-length"),
             max_length_bytes: number("x-max-length-bytes"),
             rejects_publish: arguments.get_str("x-overflow") == Some("reject-publish"),
+            hides_messages: arguments.get_str("x-dead-letter-strategy") == Some("at-least-once")
+                || (arguments.get_str("x-delayed-retry-type"))
+                    .is_some_and(|kind| kind != "disabled"),
             single_active: arguments.get_bool("x-single-active-consumer") == Some(true),
             auto_delete: declare.method.auto_delete,
             // A negative limit is no limit.

@@ -4,7 +4,11 @@ use amqp_client::QueueType::{Classic, Quorum};
 use amqp_client::client::Verdict::Ack;
 use amqp_client::client::{TxDelivery, TxSubscription};
 use amqp_client::codec::MethodId;
-use amqp_client::{Client, ConnectOptions, Message, QueueOverflow, QueueType, Topology};
+use amqp_client::{
+    Client, ConnectOptions, DeadLetterStrategy, Message, QueueDeclare, QueueOverflow, QueueType,
+    Topology,
+};
+use amqp_tests::Version;
 use futures_util::future::join_all;
 
 use super::queue::*;
@@ -14,6 +18,7 @@ use crate::support::*;
 on_each_stage!(
     jobs_put_their_next_steps_into_their_own_queue,
     a_lone_publisher_fills_a_queue_to_its_limit,
+    commits_stop_at_80_percent_if_the_length_leaves_messages_out,
     an_unseen_overflow_holds_back_an_old_subscription_but_no_new_one,
     an_overflow_that_a_consumer_hides_loses_no_result,
     transactions_that_race_for_the_last_room_lose_nothing,
@@ -101,6 +106,44 @@ async fn a_lone_publisher_fills_a_queue_to_its_limit(stage: Stage) {
                 assert_eq!(is_committed, count <= 20, "{count}, acks: {has_acks}");
             }
             out.until_ready(20).await;
+        }
+    }
+}
+
+async fn commits_stop_at_80_percent_if_the_length_leaves_messages_out(stage: Stage) {
+    type Change = fn(QueueDeclare) -> QueueDeclare;
+    let at_most_once: Change = |queue| queue.dead_letter_exchange("").dead_letter_routing_key("-");
+    let at_least_once: Change = |queue| queue.dead_letter_strategy(DeadLetterStrategy::AtLeastOnce);
+    let delayed: Change = |queue| {
+        (queue.argument("x-delayed-retry-type", "all")).argument("x-delayed-retry-min", 600_000)
+    };
+    for (change, is_requeued, length) in [
+        ((|queue| queue) as Change, false, 50),
+        (at_least_once, false, 41),
+        (delayed, true, 41),
+    ] {
+        let declare_out = |queue| change(at_most_once(with_room(queue, 50)));
+        let out = Queue::with(stage, Quorum, declare_out).await;
+        out.fill(0..43).await;
+        let client = declare(out.client().await, [&out]).await;
+        for _ in 0..5 {
+            let delivery = client.get(&out.name).await.unwrap().unwrap();
+            match is_requeued {
+                true => delivery.requeue(),
+                false => delivery.reject(),
+            };
+        }
+        let mut jobs = jobs(stage, &client, 20).await;
+        let mut committed = 0;
+        while fits([forward(&mut jobs, "", &out.name).await]).await {
+            committed += 1;
+        }
+        // Older brokers know no delayed retries, and have the requeued messages in the length.
+        if is_requeued && stage.version != Version::V4_3 {
+            assert_eq!(committed, 0);
+        } else {
+            assert_eq!(38 + committed, length);
+            out.until_ready(length).await;
         }
     }
 }

@@ -25,6 +25,7 @@ pub(super) enum NoRoom {
     CommitTooLarge,
     Length(u64),
     Bytes(Load),
+    MayHideMessages,
     GateMayBeShut,
 }
 
@@ -54,6 +55,8 @@ impl Room {
             Err(NoRoom::Length(before.count))
         } else if !self.has_bytes_for(before, after) {
             Err(NoRoom::Bytes(before))
+        } else if self.facts.hides_messages && self.is_nearly_full() {
+            Err(NoRoom::MayHideMessages)
         } else if !self.is_gate_open {
             Err(NoRoom::GateMayBeShut)
         } else {
@@ -95,6 +98,9 @@ impl NoRoom {
                 "its length is {count}, which may be {bytes} bytes; that is an estimate, and \
                  ClientOptions::skip_full_queue_check turns this check off"
             ),
+            NoRoom::MayHideMessages => "it is above 80% of its limit, and dead letters or delayed \
+                 retries may fill the rest unseen; wait until it is shorter, or raise the limit"
+                .to_owned(),
             NoRoom::GateMayBeShut => "it is above 80% of its limit and others use it too, so it \
                  may drop them unreported; wait until it is shorter, or subscribe again"
                 .to_owned(),
