@@ -204,16 +204,18 @@ async fn a_nacked_message_that_may_have_several_queues_is_sent_eight_times() {
     }
 }
 
-/// The first channel confirms one message, and then no more.
+/// The first channel confirms one message or none, and then no more.
 #[tokio::test(start_paused = true)]
 async fn a_channel_whose_confirms_time_out_is_replaced() {
     let deadline = Duration::from_secs(3);
-    for is_dropped in [false, true] {
+    for (is_dropped, confirms_one) in [(false, true), (true, true), (false, false)] {
         let (client, peer, _servers) = connected().await;
         let publisher = client.publisher().deadline(deadline);
         let publish = |key| publisher.publish("", key, message(""));
         let work = async {
-            publish("first").await.unwrap();
+            if confirms_one {
+                publish("first").await.unwrap();
+            }
             if is_dropped {
                 timeout(deadline / 2, publish("log")).await.unwrap_err();
                 sleep(Duration::from_secs(10)).await;
@@ -222,7 +224,7 @@ async fn a_channel_whose_confirms_time_out_is_replaced() {
             }
             publish("log").await.unwrap();
         };
-        let mut silent = None;
+        let mut silent = (!confirms_one).then_some(1);
         serve(&mut Server::new(peer), work, |channel, method| {
             match method {
                 Method::BasicPublish(_) if silent == Some(channel) => return Answer::Silence,
@@ -234,6 +236,35 @@ async fn a_channel_whose_confirms_time_out_is_replaced() {
         })
         .await;
         assert_eq!(client.metrics().reconnects, 0);
+    }
+}
+
+/// Opening takes two round trips, so the first confirm comes after the deadline.
+#[tokio::test(start_paused = true)]
+async fn a_channel_is_not_blamed_for_the_time_that_it_took_to_open() {
+    for (round_trip, expected) in [(1050, 1), (1400, 1), (2200, 2)] {
+        let (client, peer, _servers) = connected().await;
+        let publisher = client.publisher().deadline(Duration::from_secs(3));
+        let (mut server, mut channels) = (Server::new(peer), 0);
+        let answer_slowly = async {
+            while let Received::Method(channel, method) = server.receive(FOREVER).await {
+                channels += u32::from(matches!(method, Method::ChannelOpen(_)));
+                sleep(Duration::from_millis(round_trip)).await;
+                server.answer(channel, method).await;
+            }
+        };
+        let publish_in_turn = async {
+            let mut failures = 0;
+            for _ in 0..20 {
+                failures += u32::from(publisher.publish("", "q", message("")).await.is_err());
+            }
+            failures
+        };
+        let failures = tokio::select! {
+            failures = publish_in_turn => failures,
+            () = answer_slowly => panic!("the client has left"),
+        };
+        assert_eq!((failures, channels), (expected, 1), "{round_trip} ms");
     }
 }
 

@@ -237,7 +237,8 @@ impl Publish {
             .timed_out(&client.connections.options, self.publication());
         // A message that was sent just before its deadline says nothing about a new channel, and one
         // that waits for a return may have its ack.
-        if lease.age() >= options.deadline / 2 && options.confirm.return_wait.is_none() {
+        if lease.time_to_confirm() >= options.deadline / 2 && options.confirm.return_wait.is_none()
+        {
             lease.note_timeout(&self.publication().routing_key);
         }
     }

@@ -31,6 +31,8 @@ pub(in crate::client) const FAULT_REPORT_TIME: Duration = Duration::from_secs(10
 pub(in crate::client) struct PublishChannel<C> {
     channel: C,
     opened_at: Instant,
+    /// How long the broker took to answer the selection of the mode.
+    round_trip: Duration,
     /// The pool counts its channels for publishing by these references.
     registry: Arc<Registry>,
     exchanges: Arc<Exchanges>,
@@ -68,9 +70,11 @@ impl<C> PublishChannel<C> {
     where
         F: Future<Output = Result<D, Error>>,
     {
+        let asked_at: Instant = Instant::now();
         Ok(PublishChannel {
             channel: select(self.channel).await?,
             opened_at: self.opened_at,
+            round_trip: asked_at.elapsed(),
             registry: self.registry,
             exchanges: self.exchanges,
             low_disk: self.low_disk,
@@ -107,6 +111,12 @@ impl PublishChannel<Channel> {
 }
 
 impl PublishChannel<ConfirmChannel> {
+    /// The time since its first confirm could have arrived. That takes two round trips: one to
+    /// select the mode, and one for the message.
+    pub(in crate::client) fn time_to_confirm(&self) -> Duration {
+        self.age().saturating_sub(self.round_trip.saturating_mul(2))
+    }
+
     /// Whether a publish has timed out, and its confirm has not come since.
     pub(in crate::client) fn has_overdue_confirm(&self) -> bool {
         let counts: Counts = self.status().counts;
@@ -211,6 +221,7 @@ impl Pool {
             Ok(PublishChannel {
                 channel,
                 opened_at: Instant::now(),
+                round_trip: Duration::ZERO,
                 registry,
                 exchanges,
                 low_disk,
