@@ -8,6 +8,7 @@
 //! | `handle` | `Publisher` and its setters |
 //! | `task`, then `round`, then `sender` | send the publishes of one lane of the queue |
 //! | `queue` | keeps the waiting publishes in order |
+//! | `search` | remembers which messages of a batch may be invalid |
 //! | `reply` | carries the task's reply to the caller |
 //! | `publish` | makes the attempts of one message |
 //! | `options`, then `unroutable` | what the setters have chosen |
@@ -20,6 +21,7 @@ mod publish;
 mod queue;
 mod reply;
 mod round;
+mod search;
 mod sender;
 mod sink;
 mod task;
