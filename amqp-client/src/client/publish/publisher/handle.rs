@@ -49,7 +49,8 @@ use crate::when::when;
 /// While nothing fails, the publishes to one exchange go out in the order in which their futures are first polled. A
 /// message that is retried arrives after later ones, unless you await each publish before the next, or use an
 /// [`ordered`](Self::ordered) publisher. After an unknown outcome a message may arrive twice, and the duplicate may
-/// arrive at any later time.
+/// arrive at any later time. Before RabbitMQ 4.0, there is
+/// [an exception for streams](crate::guide::publishing#order).
 #[derive(Clone)]
 pub struct Publisher {
     pub(in crate::client) client: Arc<PublishState>,
