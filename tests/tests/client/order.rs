@@ -7,9 +7,7 @@ use std::time::Duration;
 
 use amqp_broker::Broker;
 use amqp_client::client::{FailureReason, NotSentReason, PublishFailure, Published, Unroutable};
-use amqp_client::{
-    Binding, ExchangeDeclare, Message, Publication, Publisher, QueueDeclare, QueueType, Topology,
-};
+use amqp_client::{Binding, Message, Publication, Publisher, QueueDeclare, QueueType, Topology};
 use amqp_tests::proxy::Ending;
 use amqp_tests::{Peer, Proxy, Version};
 use futures_util::future::join_all;
@@ -170,7 +168,7 @@ mod unsent_batch {
         }
     }
 
-    on_each_stage!(stays_behind_messages_in_doubt, gets_past_bad_messages);
+    on_each_stage!(stays_behind_messages_in_doubt);
 
     async fn stays_behind_messages_in_doubt(stage: Stage) {
         let queue = Queue::new(stage, QueueType::Classic).await;
@@ -197,40 +195,18 @@ mod unsent_batch {
     }
 
     #[tokio::test]
-    async fn stays_behind_messages_whose_exchange_is_declared_again() {
-        let (broker, client) = stage().await;
-        let topology = Topology::new().exchange(ExchangeDeclare::new("x", "fanout"));
-        client.declare(topology.clone()).await.unwrap();
-        let other = connect(options(broker.address())).await;
-        other.delete(topology).await.unwrap();
-        let publisher = client.publisher().in_flight(2, 1 << 20);
-        let refused = Publication::new("x", "", numbered(9)).unwrap();
-        let outcomes = publish(Way::Batch, &publisher, [vec![refused; 2], work(2)].concat()).await;
-        let words = Vec::from_iter(outcomes.iter().map(word));
-        assert_eq!(words, ["invalid", "invalid", "no channel", "no channel"]);
-        assert!(stored(&broker).is_empty());
-    }
-
-    async fn gets_past_bad_messages(stage: Stage) {
-        for (exchange, user) in [("", "nobody"), ("missing", "guest")] {
-            let queue = Queue::new(stage, QueueType::Classic).await;
-            let publisher = queue.client().await.publisher().in_flight(64, 1 << 20);
-            let bad = [1, 2, 300];
-            let publication = |number| match bad.contains(&number) {
-                true => Publication::new(exchange, &queue.name, numbered(number).user_id(user)),
-                false => Publication::new("", &queue.name, numbered(number)),
-            };
-            let mut rest: Vec<_> = (0..1000).map(|n| publication(n).unwrap()).collect();
-            for most in [3 * 64, 3 * 24, 3 * 3, 3] {
-                let outcomes = publish(Way::Batch, &publisher, rest).await;
-                let failures = outcomes.into_iter().filter_map(Result::err);
-                rest = failures.map(|failure| *failure.publication).collect();
-                assert!(rest.len() <= most, "{} of at most {most}", rest.len());
-            }
-            let stored = queue.drain("").await;
-            let stored: HashSet<_> = stored.iter().map(|got| parse(&got.body)).collect();
-            let missing = (0..1000).filter(|number| !stored.contains(number));
-            assert_eq!(Vec::from_iter(missing), bad);
+    async fn stays_behind_messages_that_a_closed_channel_leaves_in_doubt() {
+        for (exchange, user, in_doubt) in
+            [("", "nobody", "unknown"), ("missing", "guest", "invalid")]
+        {
+            let (broker, client) = stage().await;
+            let publisher = client.publisher().in_flight(2, 1 << 20);
+            let refused = Publication::new(exchange, "work", numbered(9).user_id(user)).unwrap();
+            let outcomes =
+                publish(Way::Batch, &publisher, [vec![refused; 2], work(2)].concat()).await;
+            let words = Vec::from_iter(outcomes.iter().map(word));
+            assert_eq!(words, [in_doubt, in_doubt, "no channel", "no channel"]);
+            assert!(stored(&broker).is_empty());
         }
     }
 }

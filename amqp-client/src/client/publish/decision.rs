@@ -289,19 +289,12 @@ impl History {
     }
 }
 
-/// Whether the channel of a sent message has ended, and a queue may or may not have the message. A
-/// close because of one bad message does not count, since that message would cause it again.
-pub(super) fn is_left_in_doubt(
-    reason: &FailureReason,
-    neighbours: Neighbours,
-    exchange_comes_back: impl FnOnce() -> bool,
-) -> bool {
+/// Whether the channel of a sent message has ended, and a queue may or may not have the message.
+pub(super) fn is_left_in_doubt(reason: &FailureReason, neighbours: Neighbours) -> bool {
     match reason {
-        FailureReason::Unknown(unknown) => unknown
-            .closed()
-            .is_some_and(|closed| !is_about_one_message(closed)),
+        FailureReason::Unknown(unknown) => unknown.closed().is_some(),
         // The exchange may have been deleted between this message and a later one.
-        _ => lacks_exchange(reason) && neighbours.has_successor && exchange_comes_back(),
+        _ => lacks_exchange(reason) && neighbours.has_successor,
     }
 }
 
@@ -322,16 +315,11 @@ fn closed_by_a_message(reason: &FailureReason, policy: &Policy) -> Option<Scope>
             || may_have_caused(closed, policy.stored_by, None);
         return may_be_cause.then_some(Scope::Connection);
     }
+    // An expired secret or a full disk fails all messages alike.
+    let is_for_one: bool = closed.is_about_a_publish()
+        && !is_low_on_disk(closed)
+        && ErrorClass::of_close(closed) != ErrorClass::Expired;
     // An invalid message is the cause, so there is nothing to search for.
     let is_unclear: bool = matches!(reason, FailureReason::Unknown(_));
-    (is_about_one_message(closed) && is_unclear).then_some(Scope::Channel)
-}
-
-/// Whether the broker has closed a channel because of one of its messages.
-pub(super) fn is_about_one_message(closed: &Closed) -> bool {
-    // An expired secret or a full disk fails all messages alike.
-    closed.is_about_a_publish()
-        && !closed.code.is_hard()
-        && !is_low_on_disk(closed)
-        && ErrorClass::of_close(closed) != ErrorClass::Expired
+    (is_for_one && is_unclear).then_some(Scope::Channel)
 }

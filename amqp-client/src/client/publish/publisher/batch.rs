@@ -7,7 +7,6 @@ use tokio::time::Instant;
 
 use super::Publisher;
 use super::publish::Publish;
-use super::search::Search;
 use super::ticket::Ticket;
 use crate::client::publish::failure::{
     FailureReason, Invalid, NotSentReason, PublishFailure, Published, publication,
@@ -27,12 +26,6 @@ use crate::outcome::UnknownReason;
 /// If the connection or channel ends and leaves a sent message in doubt, the rest of such a batch
 /// fails as [`NotSent`](FailureReason::NotSent), so you can publish the failures again in their
 /// order. If no message is in doubt, the rest waits for a new channel.
-///
-/// A message that the broker refuses, such as one with a wrong `user_id`, does not stop the batch.
-/// But it closes the channel, so the messages that are in flight with it fail as
-/// [`Unknown`](FailureReason::Unknown), and the rest overtakes them. Publish these failures again
-/// as a batch: each time, fewer of them are in flight together, until only the refused message
-/// fails. That takes about four more batches, and a few messages can arrive twice.
 ///
 /// ```no_run
 /// # async fn example(client: amqp_client::Client) {
@@ -85,36 +78,27 @@ impl Batch {
         let publisher: Publisher = self.publisher.for_batch();
         let (client, options) = (&publisher.client, &publisher.options);
         let began: Instant = Instant::now();
-        let earlier: Arc<Search> = publisher.queue.search.lock().clone();
         let mut started = Vec::with_capacity(self.messages.len());
         for (mut publication, invalid) in self.messages {
             let origin: IdOrigin = id_origin(&publication.message);
             let id: ShortStr<'static> = options.defaults.prepare(client, &mut publication);
             let record: PublishRecord<'_> = PublishRecord::new(&client.recorder, &publication);
             let number: u64 = publisher.queue.next_number();
-            let mut publish: Box<Publish> =
+            let publish: Box<Publish> =
                 Publish::new(client, options, number, publication, origin, began);
-            publish.attempts.history.phase = earlier.phase_of(&id);
             let original: Arc<Publication> = publish.original.clone();
             let ticket = Ticket::if_valid(&publisher, publish, invalid);
             started.push((id, record, original, ticket));
         }
         let mut results = Vec::with_capacity(started.len());
         let mut ending: Option<UsageError> = None;
-        let mut search: Search = Search::default();
         for (id, record, original, ticket) in started {
             let mut result: Result<(), FailureReason> = async { ticket?.result().await }.await;
             if !options.policy.keeps_order {
                 result = result.map_err(|reason| explain(reason, &mut ending));
             }
-            if let Err(reason) = &result {
-                search.note(&id, earlier.phase_of(&id), reason);
-            }
             let failure = |reason| PublishFailure::new(reason, Arc::unwrap_or_clone(original));
             results.push(record.end(id, result.map_err(failure)));
-        }
-        if !search.is_empty() {
-            *publisher.queue.search.lock() = Arc::new(search);
         }
         results
     }

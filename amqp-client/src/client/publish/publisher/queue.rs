@@ -21,7 +21,6 @@ use tracing::Span;
 use super::options::{Options, OwnLane};
 use super::publish::Publish;
 use super::reply::{Reply, ReplyTo};
-use super::search::Search;
 use crate::client::publish::decision::{RetryPhase, SEARCH_FACTOR};
 use crate::client::publish::failure::{FailureReason, NotSentReason};
 use crate::client::publish::state::PublishState;
@@ -53,8 +52,6 @@ pub(super) struct Queue {
     next_number: AtomicU64,
     /// The number of lanes that the fast path could overtake. With 0, it needs no lock.
     lanes_to_mind: AtomicUsize,
-    /// Left by the last batch that had suspects.
-    pub(super) search: Mutex<Arc<Search>>,
 }
 
 #[derive(Default)]

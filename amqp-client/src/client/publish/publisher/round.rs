@@ -23,7 +23,6 @@ use crate::client::publish::attempts::Next;
 use crate::client::publish::deadline::poll_once;
 use crate::client::publish::decision::{Neighbours, is_left_in_doubt};
 use crate::client::publish::failure::{FailureReason, NotSentReason};
-use crate::client::topology::key::Key;
 
 pub(super) struct Round<'s> {
     sender: &'s Sender,
@@ -181,14 +180,12 @@ impl Round<'_> {
         match catch_unwind(AssertUnwindSafe(settle)) {
             Ok(Next::End(result)) => {
                 self.takes_more &= result.is_ok() || self.channel.lease.is_usable();
-                let publish: &Publish = &entry.publish;
-                let exchange = || Key::Exchange(publish.publication().exchange.clone());
-                let comes_back = || publish.client.topology.check(&exchange());
-                if let Err(reason) = &result
-                    && is_left_in_doubt(reason, neighbours, comes_back)
+                if result
+                    .as_ref()
+                    .is_err_and(|reason| is_left_in_doubt(reason, neighbours))
                 {
                     // The program may publish it again, and the rest of a batch must not get ahead.
-                    self.sender.queue.stop_at(publish);
+                    self.sender.queue.stop_at(&entry.publish);
                 }
                 self.sender.queue.end(entry, result);
             }

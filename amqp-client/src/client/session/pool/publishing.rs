@@ -31,7 +31,7 @@ pub(in crate::client) const FAULT_REPORT_TIME: Duration = Duration::from_secs(10
 pub(in crate::client) struct PublishChannel<C> {
     channel: C,
     opened_at: Instant,
-    /// How long the broker took to answer the selection of the mode.
+    /// The quicker of the answers to channel.open and to the selection of the mode.
     round_trip: Duration,
     /// The pool counts its channels for publishing by these references.
     registry: Arc<Registry>,
@@ -74,7 +74,7 @@ impl<C> PublishChannel<C> {
         Ok(PublishChannel {
             channel: select(self.channel).await?,
             opened_at: self.opened_at,
-            round_trip: asked_at.elapsed(),
+            round_trip: self.round_trip.min(asked_at.elapsed()),
             registry: self.registry,
             exchanges: self.exchanges,
             low_disk: self.low_disk,
@@ -209,6 +209,7 @@ impl Pool {
         }
         let opening = self.start_channel()?;
         let (registry, low_disk) = (self.publishing.clone(), self.low_disk.clone());
+        let asked_at: Instant = Instant::now();
         Ok(async move {
             let channel: Channel = opening.await?.without_returns();
             let exchanges: Arc<Exchanges> = Arc::default();
@@ -221,7 +222,7 @@ impl Pool {
             Ok(PublishChannel {
                 channel,
                 opened_at: Instant::now(),
-                round_trip: Duration::ZERO,
+                round_trip: asked_at.elapsed(),
                 registry,
                 exchanges,
                 low_disk,
