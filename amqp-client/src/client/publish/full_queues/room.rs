@@ -99,7 +99,8 @@ impl NoRoom {
                  ClientOptions::skip_full_queue_check turns this check off"
             ),
             NoRoom::MayHideMessages => "it is above 80% of its limit, and dead letters or delayed \
-                 retries may fill the rest unseen; wait until it is shorter, or raise the limit"
+                 retries may fill the rest unseen; raise the limit, or set \
+                 ClientOptions::skip_full_queue_check"
                 .to_owned(),
             NoRoom::GateMayBeShut => "it is above 80% of its limit and others use it too, so it \
                  may drop them unreported; wait until it is shorter, or subscribe again"
