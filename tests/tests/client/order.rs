@@ -168,7 +168,7 @@ mod unsent_batch {
         }
     }
 
-    on_each_stage!(stays_behind_messages_in_doubt);
+    on_each_stage!(stays_behind_messages_in_doubt, gets_past_bad_messages);
 
     async fn stays_behind_messages_in_doubt(stage: Stage) {
         let queue = Queue::new(stage, QueueType::Classic).await;
@@ -208,6 +208,54 @@ mod unsent_batch {
             assert_eq!(words, [in_doubt, in_doubt, "no channel", "no channel"]);
             assert!(stored(&broker).is_empty());
         }
+    }
+
+    /// Two batches take turns. Their failures are built again, and so get new ids.
+    async fn gets_past_bad_messages(stage: Stage) {
+        for (exchange, user) in [("", "nobody"), ("missing", "guest")] {
+            let queue = Queue::new(stage, QueueType::Classic).await;
+            let publisher = queue.client().await.publisher().in_flight(64, 1 << 20);
+            let bad = [1, 300, 501];
+            let publication = |number: &u32| match bad.contains(number) {
+                true => Publication::new(exchange, &queue.name, numbered(*number).user_id(user)),
+                false => Publication::new("", &queue.name, numbered(*number)),
+            };
+            let mut batches = [0..500, 500..1000].map(Vec::from_iter);
+            for _ in 0..5 {
+                for rest in &mut batches {
+                    let all = rest.iter().map(|number| publication(number).unwrap());
+                    let outcomes = publish(Way::Batch, &publisher, all.collect()).await;
+                    let mut outcomes = outcomes.into_iter();
+                    rest.retain(|_| outcomes.next().unwrap().is_err());
+                }
+            }
+            assert_eq!(batches.concat(), bad);
+            let stored = queue.drain("").await;
+            let stored: HashSet<_> = stored.iter().map(|got| parse(&got.body)).collect();
+            assert_eq!(stored.len(), 997);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_repetition_gives_up_if_all_is_refused_and_slows_no_later_batch() {
+        let (broker, client) = stage().await;
+        let publisher = client.publisher().in_flight(16, 1 << 20);
+        let alike = |user| {
+            let message = numbered(0).user_id(user);
+            vec![Publication::new("", "work", message).unwrap(); 1000]
+        };
+        for _ in 0..2 {
+            let outcomes = publish(Way::Batch, &publisher, alike("nobody")).await;
+            assert_eq!(word(&outcomes[9 * 16]), "no channel");
+        }
+        publish(Way::Batch, &publisher, alike("guest")).await;
+        let held = broker.on_publish("work").hold().times(16);
+        let release = async {
+            assert!(held.wait_until_applied(16).await);
+            held.release();
+        };
+        let window = alike("guest")[..16].to_vec();
+        tokio::join!(publish(Way::Batch, &publisher, window), release);
     }
 }
 

@@ -298,6 +298,21 @@ pub(super) fn is_left_in_doubt(reason: &FailureReason, neighbours: Neighbours) -
     }
 }
 
+/// Whether the broker has closed the channel of a sent message because of one of those in flight.
+pub(super) fn has_met_refusal(reason: &FailureReason) -> bool {
+    close_of(reason).is_some_and(|closed| !closed.code.is_hard() && is_for_one_message(closed))
+}
+
+/// Whether the broker may have refused this very message. A 403 or 404 names its destination, so
+/// that message is invalid, and the others are cleared.
+pub(super) fn may_be_refused(reason: &FailureReason) -> bool {
+    let is_named =
+        |closed: &Closed| [ReplyCode::NOT_FOUND, ReplyCode::ACCESS_REFUSED].contains(&closed.code);
+    let is_cleared: bool =
+        matches!(reason, FailureReason::Unknown(_)) && close_of(reason).is_some_and(is_named);
+    has_met_refusal(reason) && !is_cleared
+}
+
 fn lacks_exchange(reason: &FailureReason) -> bool {
     matches!(reason, FailureReason::Invalid(UsageError::ChannelClosed(closed))
         if ErrorClass::of_close(closed) == ErrorClass::Gone)
@@ -305,21 +320,28 @@ fn lacks_exchange(reason: &FailureReason) -> bool {
 
 /// Returns what the message has to be kept away from, if it may be the cause of a close.
 fn closed_by_a_message(reason: &FailureReason, policy: &Policy) -> Option<Scope> {
-    let closed: &Closed = match reason {
-        FailureReason::Unknown(unknown) => unknown.closed()?,
-        FailureReason::Invalid(UsageError::ChannelClosed(closed)) => closed,
-        _ => return None,
-    };
+    let closed: &Closed = close_of(reason)?;
     if closed.code.is_hard() {
         let may_be_cause: bool = may_have_caused(closed, MethodId::BASIC_PUBLISH, None)
             || may_have_caused(closed, policy.stored_by, None);
         return may_be_cause.then_some(Scope::Connection);
     }
-    // An expired secret or a full disk fails all messages alike.
-    let is_for_one: bool = closed.is_about_a_publish()
-        && !is_low_on_disk(closed)
-        && ErrorClass::of_close(closed) != ErrorClass::Expired;
     // An invalid message is the cause, so there is nothing to search for.
     let is_unclear: bool = matches!(reason, FailureReason::Unknown(_));
-    (is_for_one && is_unclear).then_some(Scope::Channel)
+    (is_for_one_message(closed) && is_unclear).then_some(Scope::Channel)
+}
+
+fn close_of(reason: &FailureReason) -> Option<&Closed> {
+    match reason {
+        FailureReason::Unknown(unknown) => Some(unknown.closed()?),
+        FailureReason::Invalid(UsageError::ChannelClosed(closed)) => Some(closed),
+        _ => None,
+    }
+}
+
+fn is_for_one_message(closed: &Closed) -> bool {
+    // An expired secret or a full disk fails all messages alike.
+    closed.is_about_a_publish()
+        && !is_low_on_disk(closed)
+        && ErrorClass::of_close(closed) != ErrorClass::Expired
 }

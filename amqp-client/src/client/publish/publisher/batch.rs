@@ -1,13 +1,16 @@
 //! Publishing a list of messages.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use amqp_codec::{ShortStr, TooLong};
 use tokio::time::Instant;
 
 use super::Publisher;
 use super::publish::Publish;
+use super::search::{Search, fingerprint};
 use super::ticket::Ticket;
+use crate::client::publish::decision::{RetryPhase, Scope, may_be_refused};
 use crate::client::publish::failure::{
     FailureReason, Invalid, NotSentReason, PublishFailure, Published, publication,
 };
@@ -16,6 +19,10 @@ use crate::client::publish::prepare::id_origin;
 use crate::error::{NotSent, UsageError};
 use crate::message::{IdOrigin, Message, Publication};
 use crate::outcome::UnknownReason;
+
+/// A batch that repeats the failures of a refusal goes on after so many further refusals. Each
+/// costs a channel, and the broker may refuse every message.
+const MAX_PASSES: usize = 8;
 
 /// A list of messages, which [`finish`](Self::finish) publishes in order. Returned by [`Publisher::batch`].
 ///
@@ -26,6 +33,12 @@ use crate::outcome::UnknownReason;
 /// If the connection or channel ends and leaves a sent message in doubt, the rest of such a batch
 /// fails as [`NotSent`](FailureReason::NotSent), so you can publish the failures again in their
 /// order. If no message is in doubt, the rest waits for a new channel.
+///
+/// A message that the broker refuses, such as one with a wrong `user_id`, also ends the channel. If
+/// you publish the failures again as a batch, with the same client, that batch goes on past the
+/// refused message. Each further batch sends fewer messages along with it, and after about five
+/// batches only that message fails. On the way, the order is lost and messages can arrive twice.
+/// The batch of an ordered publisher keeps the order.
 ///
 /// ```no_run
 /// # async fn example(client: amqp_client::Client) {
@@ -52,6 +65,19 @@ impl Publisher {
             publisher: self.clone(),
             messages: Vec::new(),
         }
+    }
+
+    /// Isolates a message of a batch if it is a suspect. Returns how many can be in flight with it.
+    fn continue_search(&self, publish: &mut Publish) -> usize {
+        let Some(window) = self.queue.search.lock().take(publish.publication()) else {
+            return self.options.confirm.max_in_flight;
+        };
+        let scope: Scope = Scope::Channel;
+        publish.attempts.history.phase = RetryPhase::Isolated { scope, window };
+        if let Some(lane) = &self.options.own_lane {
+            lane.passes.store(MAX_PASSES, Ordering::Relaxed);
+        }
+        window
     }
 }
 
@@ -84,21 +110,30 @@ impl Batch {
             let id: ShortStr<'static> = options.defaults.prepare(client, &mut publication);
             let record: PublishRecord<'_> = PublishRecord::new(&client.recorder, &publication);
             let number: u64 = publisher.queue.next_number();
-            let publish: Box<Publish> =
+            let mut publish: Box<Publish> =
                 Publish::new(client, options, number, publication, origin, began);
+            let window: usize = publisher.continue_search(&mut publish);
             let original: Arc<Publication> = publish.original.clone();
             let ticket = Ticket::if_valid(&publisher, publish, invalid);
-            started.push((id, record, original, ticket));
+            started.push((id, record, original, window, ticket));
         }
         let mut results = Vec::with_capacity(started.len());
         let mut ending: Option<UsageError> = None;
-        for (id, record, original, ticket) in started {
+        let mut suspects: Vec<(u64, usize)> = Vec::new();
+        for (id, record, original, window, ticket) in started {
             let mut result: Result<(), FailureReason> = async { ticket?.result().await }.await;
             if !options.policy.keeps_order {
                 result = result.map_err(|reason| explain(reason, &mut ending));
+                if result.as_ref().is_err_and(may_be_refused) {
+                    suspects.push((fingerprint(&original), window));
+                }
             }
             let failure = |reason| PublishFailure::new(reason, Arc::unwrap_or_clone(original));
             results.push(record.end(id, result.map_err(failure)));
+        }
+        let search: &mut Search = &mut publisher.queue.search.lock();
+        for (suspect, window) in &suspects {
+            search.add(*suspect, suspects.len().min(*window));
         }
         results
     }

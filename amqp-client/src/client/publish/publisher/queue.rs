@@ -21,6 +21,7 @@ use tracing::Span;
 use super::options::{Options, OwnLane};
 use super::publish::Publish;
 use super::reply::{Reply, ReplyTo};
+use super::search::Search;
 use crate::client::publish::decision::{RetryPhase, SEARCH_FACTOR};
 use crate::client::publish::failure::{FailureReason, NotSentReason};
 use crate::client::publish::state::PublishState;
@@ -52,6 +53,7 @@ pub(super) struct Queue {
     next_number: AtomicU64,
     /// The number of lanes that the fast path could overtake. With 0, it needs no lock.
     lanes_to_mind: AtomicUsize,
+    pub(super) search: Mutex<Search>,
 }
 
 #[derive(Default)]
@@ -118,6 +120,7 @@ impl Queue {
         Arc::new(OwnLane {
             id: self.next_number(),
             stopped_at: AtomicU64::new(u64::MAX),
+            passes: AtomicUsize::new(0),
         })
     }
 

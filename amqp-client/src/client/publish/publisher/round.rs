@@ -13,7 +13,7 @@ use std::task::Poll;
 
 use tokio::time::sleep_until;
 
-use super::options::Options;
+use super::options::{Options, OwnLane};
 use super::publish::{AttemptChannel, Placement, Publish};
 use super::queue::Entry;
 use super::reply::{Progress, Reply};
@@ -21,7 +21,7 @@ use super::sender::{Sender, Setback};
 use crate::api::Confirm;
 use crate::client::publish::attempts::Next;
 use crate::client::publish::deadline::poll_once;
-use crate::client::publish::decision::{Neighbours, is_left_in_doubt};
+use crate::client::publish::decision::{Neighbours, has_met_refusal, is_left_in_doubt};
 use crate::client::publish::failure::{FailureReason, NotSentReason};
 
 pub(super) struct Round<'s> {
@@ -33,6 +33,8 @@ pub(super) struct Round<'s> {
     /// The size of the bodies in flight.
     bytes: usize,
     takes_more: bool,
+    /// Whether a batch goes on after the refusal that has closed this channel.
+    has_pass: bool,
 }
 
 impl Round<'_> {
@@ -50,6 +52,7 @@ impl Round<'_> {
             in_flight: VecDeque::new(),
             bytes: 0,
             takes_more: true,
+            has_pass: false,
         };
         round.send(first).await;
         loop {
@@ -166,6 +169,12 @@ impl Round<'_> {
         self.settle(outcome);
     }
 
+    fn passes_refusal(&mut self) -> bool {
+        let lane: Option<&OwnLane> = self.options.own_lane.as_deref();
+        self.has_pass = self.has_pass || lane.is_some_and(OwnLane::take_pass);
+        self.has_pass
+    }
+
     /// Acts on the outcome of the oldest message in flight.
     fn settle(&mut self, outcome: Result<(), FailureReason>) {
         let Some((mut entry, _)) = self.in_flight.pop_front() else {
@@ -180,9 +189,9 @@ impl Round<'_> {
         match catch_unwind(AssertUnwindSafe(settle)) {
             Ok(Next::End(result)) => {
                 self.takes_more &= result.is_ok() || self.channel.lease.is_usable();
-                if result
-                    .as_ref()
-                    .is_err_and(|reason| is_left_in_doubt(reason, neighbours))
+                if let Err(reason) = &result
+                    && is_left_in_doubt(reason, neighbours)
+                    && !(has_met_refusal(reason) && self.passes_refusal())
                 {
                     // The program may publish it again, and the rest of a batch must not get ahead.
                     self.sender.queue.stop_at(&entry.publish);

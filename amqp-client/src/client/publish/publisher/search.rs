@@ -1,52 +1,64 @@
-//! The search for an invalid message, from one batch to the next.
+//! The search for a message that the broker refuses, from one batch to the next.
 //!
-//! The broker closes the channel for such a message, does not say which one it was, and discards
-//! those behind it. A batch sends nothing twice, so all of them fail. If the program puts them into
-//! another batch, they would fail together again. They therefore go with fewer and fewer in flight,
-//! as the retries of a publisher do, until the invalid one is alone.
+//! The broker closes the channel for such a message, and discards those behind it. A batch sends
+//! nothing twice, so all that were in flight fail. If the program puts them into another batch, they
+//! would fail together again. They therefore go with fewer and fewer in flight, as the retries of a
+//! publisher do, until the refused one is alone.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-use amqp_codec::ShortStr;
+use crate::client::publish::decision::SEARCH_FACTOR;
+use crate::message::Publication;
 
-use crate::client::publish::decision::{RetryPhase, SEARCH_FACTOR, Scope, is_about_one_message};
-use crate::client::publish::failure::FailureReason;
-use crate::outcome::UnknownReason;
+/// A program need not repeat its failures, so beyond this number all are forgotten.
+const MAX_SUSPECTS: usize = 1 << 16;
 
-/// The suspects of one batch.
+/// So much of a body goes into its fingerprint.
+const BODY_PREFIX: usize = 1024;
+
+/// The suspects by their fingerprints.
 #[derive(Default)]
-pub(super) struct Search {
-    ids: HashSet<ShortStr<'static>>,
-    /// The most messages that can have been in flight with one of them.
+pub(super) struct Search(HashMap<u64, Suspects>);
+
+/// Messages with the same fingerprint.
+#[derive(Default)]
+struct Suspects {
+    count: usize,
     window: usize,
 }
 
 impl Search {
-    /// Returns the phase in which the message with this id begins.
-    pub(super) fn phase_of(&self, id: &ShortStr<'static>) -> RetryPhase {
-        match self.ids.contains(id) {
-            true => RetryPhase::Isolated {
-                scope: Scope::Channel,
-                window: self.window.min(self.ids.len()).div_ceil(SEARCH_FACTOR),
-            },
-            false => RetryPhase::Normal,
+    /// Notes a message that has failed with up to `together` messages in flight.
+    pub(super) fn add(&mut self, suspect: u64, together: usize) {
+        if self.0.len() == MAX_SUSPECTS {
+            self.0.clear();
         }
+        let suspects: &mut Suspects = self.0.entry(suspect).or_default();
+        suspects.count += 1;
+        suspects.window = suspects.window.max(together.div_ceil(SEARCH_FACTOR));
     }
 
-    /// Notes the failure of a message that began in `phase`.
-    pub(super) fn note(&mut self, id: &ShortStr<'static>, phase: RetryPhase, why: &FailureReason) {
-        if let FailureReason::Unknown(UnknownReason::ChannelClosed(closed)) = why
-            && is_about_one_message(closed)
-        {
-            self.ids.insert(id.clone());
-            self.window = self.window.max(match phase {
-                RetryPhase::Isolated { window, .. } => window,
-                RetryPhase::Normal | RetryPhase::Repaired => usize::MAX,
-            });
+    /// If a message is a suspect, forgets that, and returns how many may be in flight with it.
+    pub(super) fn take(&mut self, publication: &Publication) -> Option<usize> {
+        if self.0.is_empty() {
+            return None;
         }
+        let key: u64 = fingerprint(publication);
+        let suspects: &mut Suspects = self.0.get_mut(&key)?;
+        let window: usize = suspects.window;
+        suspects.count -= 1;
+        if suspects.count == 0 {
+            self.0.remove(&key);
+        }
+        Some(window)
     }
+}
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.ids.is_empty()
-    }
+/// Leaves out the properties, because a program may build its message again, with another id.
+pub(super) fn fingerprint(publication: &Publication) -> u64 {
+    let body: &[u8] = publication.message.body();
+    let prefix: &[u8] = body.get(..BODY_PREFIX).unwrap_or(body);
+    let route = (&publication.exchange, &publication.routing_key);
+    BuildHasherDefault::<DefaultHasher>::new().hash_one((route, body.len(), prefix))
 }
