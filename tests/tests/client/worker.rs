@@ -402,3 +402,91 @@ async fn declares_the_queues_again_for_a_message_without_room_for_the_error() {
     drop(stop);
     soon("the worker", running).await.unwrap();
 }
+
+/// The names of a message's headers, in alphabetical order.
+fn header_names(message: &Message) -> Vec<String> {
+    let headers = message.properties().headers.unwrap().to_owned();
+    let headers = headers.decode(&Default::default()).unwrap();
+    let mut names = Vec::from_iter(headers.iter().map(|(name, _)| name.to_string()));
+    names.sort();
+    names
+}
+
+/// Runs a worker whose handler succeeds at this attempt, and returns its two copies of the
+/// delivery: the usual one, and one of the plain message.
+async fn copies_in_handler(client: &Client, queue: &str, attempt: u32) -> (Message, Message) {
+    let (sender, mut copies) = tokio::sync::mpsc::unbounded_channel();
+    let handle = move |delivery: Arc<Delivery>| {
+        std::future::ready(match delivery.attempt() >= attempt {
+            true => sender
+                .send((Message::from(&delivery), Message::from(&**delivery)))
+                .map_err(|_| "too late"),
+            false => Err("no"),
+        })
+    };
+    let mut first = None;
+    let worker = client.worker(queue).retries(2, Duration::from_millis(10));
+    let running = worker.run(handle, async { first = copies.recv().await });
+    soon("the worker", running).await.unwrap();
+    first.unwrap()
+}
+
+#[tokio::test]
+async fn a_copy_of_a_delivery_leaves_out_only_what_its_own_worker_has_added() {
+    let (broker, client) = stage().await;
+    let publisher = client.publisher();
+    let order = || message("tea").header("own", 1).header("traceparent", "00");
+    let own = ["own", "traceparent"];
+
+    publisher.publish("", "work", order()).await.unwrap();
+    let (copy, plain) = copies_in_handler(&client, "work", 3).await;
+    assert_eq!(header_names(&copy), own);
+    for name in ["x-retries", "x-error", "x-first-exchange", "x-death"] {
+        assert!(header_names(&plain).contains(&name.to_owned()), "{name}");
+    }
+
+    // The next worker has all its retries.
+    assert!(broker.queue("next").declare());
+    publisher.publish("", "next", copy).await.unwrap();
+    let (_, plain) = copies_in_handler(&client, "next", 2).await;
+    let retried = Delivery::builder(plain).build().unwrap();
+    assert_eq!(retried.header("x-retries").unwrap().as_i64(), Some(1));
+    let key = retried.header("x-first-routing-key").unwrap();
+    assert_eq!(key.as_str(), Some("next"));
+
+    // The worker has added nothing to a first attempt.
+    let noted = order().header("x-error", "of the publisher");
+    publisher.publish("", "work", noted).await.unwrap();
+    let (copy, _) = copies_in_handler(&client, "work", 1).await;
+    assert_eq!(header_names(&copy), ["own", "traceparent", "x-error"]);
+
+    // Whoever reads the parked queue needs to know why a message is there.
+    for _ in 0..3 {
+        publisher.publish("", "work", order()).await.unwrap();
+    }
+    let (stop, running) = run(&client, |_| async { Err("no".to_owned()) });
+    broker.queue("work.parked").wait_for(3).await.unwrap();
+    drop(stop);
+    soon("the worker", running).await.unwrap();
+    let added = [
+        "x-error",
+        "x-first-exchange",
+        "x-first-routing-key",
+        "x-retries",
+    ];
+    let parked = client.get("work.parked").await.unwrap().unwrap();
+    let has_all = |copy: &Message| {
+        let names = header_names(copy);
+        added.iter().all(|name| names.contains(&name.to_string()))
+    };
+    assert!(has_all(&Message::from(&parked)));
+    parked.ack();
+    let (copy, _) = copies_in_handler(&client, "work.parked", 1).await;
+    assert!(has_all(&copy));
+
+    // A replayed message has no count, but still has its first route.
+    publisher.publish("", "work.parked", copy).await.unwrap();
+    assert!(client.replay_parked("work").await.unwrap() > 0);
+    let (copy, _) = copies_in_handler(&client, "work", 1).await;
+    assert_eq!(header_names(&copy), own);
+}

@@ -45,6 +45,8 @@ pub struct Delivery {
     origin: Origin,
     keeper: Mutex<Keeper>,
     attempt: AtomicU32,
+    /// The headers that the retries of a worker have added.
+    bookkeeping: Box<[&'static str]>,
 }
 
 enum Origin {
@@ -70,6 +72,7 @@ impl Delivery {
             origin,
             keeper: Mutex::new(Keeper::Itself(progress)),
             attempt: AtomicU32::new(1),
+            bookkeeping: Box::default(),
         }
     }
 
@@ -233,6 +236,10 @@ impl Delivery {
         self.message_mut().set_route(exchange, routing_key);
     }
 
+    pub(in crate::client) fn leave_out_of_copies(&mut self, headers: Box<[&'static str]>) {
+        self.bookkeeping = headers;
+    }
+
     pub(super) fn source(&self) -> Option<&Arc<Source>> {
         self.received().map(|it| &it.source)
     }
@@ -332,9 +339,13 @@ impl fmt::Debug for Delivery {
 }
 
 /// Converts a delivery into a message that can be published again. See [`proto::Delivery`] for details.
+///
+/// In the handler of a [`Worker`](crate::client::Worker), the message also lacks the headers that
+/// the worker's [retries](crate::guide::retries#where-a-failed-message-goes) have added.
 impl From<&Delivery> for Message {
     fn from(delivery: &Delivery) -> Self {
-        Message::from(&**delivery)
+        let headers = delivery.bookkeeping.iter().copied();
+        headers.fold(Message::from(&**delivery), Message::without_header)
     }
 }
 

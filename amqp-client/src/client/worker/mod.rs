@@ -1,6 +1,7 @@
 //! Handles several messages of a queue concurrently, with retries. If the last retry fails, the worker *parks* the
 //! message, which means that it moves the message to a separate queue for manual inspection.
 
+mod bookkeeping;
 mod detour;
 pub(super) mod existing;
 pub(super) mod failure;
@@ -305,14 +306,20 @@ impl Worker {
         let handle = Arc::new(handle);
         let handle = move |mut delivery: Delivery| {
             delivery.keep_if_from_stream();
-            route::restore(&mut delivery, &failures.queue);
+            let has_route: bool = route::restore(&mut delivery, &failures.queue);
+            let retried: i64 = failures.earlier_failures(&delivery);
+            // Without queues for failures, the count is the broker's.
+            if has_route || (retried > 0 && failures.places.is_some()) {
+                delivery.leave_out_of_copies(bookkeeping::headers(&delivery, &failures.queue));
+            }
             let (span, delivery) = (delivery.process_span(), Arc::new(delivery));
             let turn = turns.as_mut().map(|turns| turns.take(&delivery));
             let (handle, failures) = (handle.clone(), failures.clone());
             async move {
                 // A closure, and a box for the rarer case: the task holds the future of `process` once, and stays small.
                 let work = || {
-                    process(&delivery, &*handle, &failures, handling.time_limit).instrument(span)
+                    process(&delivery, retried, &*handle, &failures, handling.time_limit)
+                        .instrument(span)
                 };
                 match turn {
                     Some(turn) => {
@@ -347,6 +354,7 @@ async fn check_queue(client: &ConsumeState, queue: &str, consume: &Consume) -> R
 
 async fn process<H, F, E>(
     delivery: &Arc<Delivery>,
+    mut retried: i64,
     handle: &H,
     failures: &Failures,
     time_limit: Option<Duration>,
@@ -355,7 +363,6 @@ async fn process<H, F, E>(
     F: Future<Output = Result<(), E>> + Send + 'static,
     E: Display + Send + 'static,
 {
-    let mut retried = failures.earlier_failures(delivery);
     if retried > 0 && Box::pin(failures.parks_unhandled(delivery, retried)).await {
         delivery.ack();
         return;

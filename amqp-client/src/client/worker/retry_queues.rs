@@ -94,6 +94,11 @@ pub(super) fn belongs_to(queue: &str, other: &str) -> bool {
     })
 }
 
+/// Whether `queue` has the name of some worker's parked queue.
+pub(super) fn is_parked(queue: &str) -> bool {
+    queue.ends_with(".parked")
+}
+
 impl Places {
     pub(super) fn new(queue: &str, parks_in_quorum: bool) -> Self {
         Places {

@@ -9,8 +9,8 @@ use crate::proto;
 
 /// The header that holds the offset of a parked message that may be from a stream.
 pub(super) const OFFSET: &str = "x-first-offset";
-const EXCHANGE: &str = "x-first-exchange";
-const ROUTING_KEY: &str = "x-first-routing-key";
+pub(super) const EXCHANGE: &str = "x-first-exchange";
+pub(super) const ROUTING_KEY: &str = "x-first-routing-key";
 
 /// Writes the route of `delivery` into the headers of its copy, in place of any that a publisher has put there.
 pub(super) fn record(copy: Message, delivery: &Delivery) -> Message {
@@ -28,11 +28,14 @@ pub(super) fn record(copy: Message, delivery: &Delivery) -> Message {
         )
 }
 
-/// Gives a copy from the worker of `queue` the route of its original.
-pub(super) fn restore(delivery: &mut Delivery, queue: &str) {
-    if let Some((exchange, key)) = recorded(delivery, queue) {
-        delivery.set_route(&exchange, &key);
-    }
+/// Gives a copy from the worker of `queue` the route of its original. Returns `false` for any
+/// other message.
+pub(super) fn restore(delivery: &mut Delivery, queue: &str) -> bool {
+    let Some((exchange, key)) = recorded(delivery, queue) else {
+        return false;
+    };
+    delivery.set_route(&exchange, &key);
+    true
 }
 
 /// Removes a route that the worker of `queue` may not have written. After a replay it would look genuine.

@@ -1,0 +1,45 @@
+//! Tells which headers of a delivery come from its retries. On a forwarded copy, the next worker
+//! would take them for its own.
+
+use amqp_codec::Value;
+
+use super::retries::{ERROR, RETRIES};
+use super::{retry_queues, route};
+use crate::proto::{self, Death};
+
+/// The broker's notes on the first and the last queue that has dead-lettered a message. The first
+/// header of each names the queue.
+const DEATH_NOTES: [[&str; 3]; 2] = [
+    [
+        "x-first-death-queue",
+        "x-first-death-exchange",
+        "x-first-death-reason",
+    ],
+    [
+        "x-last-death-queue",
+        "x-last-death-exchange",
+        "x-last-death-reason",
+    ],
+];
+
+/// Returns those headers of a message that the worker of `queue` has retried, or got from a replay.
+#[cold]
+pub(super) fn headers(delivery: &proto::Delivery, queue: &str) -> Box<[&'static str]> {
+    // There they are another worker's record of why the message was parked.
+    if retry_queues::is_parked(queue) {
+        return Box::default();
+    }
+    let is_own = |other: &str| retry_queues::belongs_to(queue, other);
+    let mut names: Vec<&'static str> = vec![RETRIES, ERROR, route::EXCHANGE, route::ROUTING_KEY];
+    let deaths: Vec<Death> = delivery.deaths();
+    if !deaths.is_empty() && deaths.iter().all(|death| is_own(&death.queue)) {
+        names.push("x-death");
+    }
+    for note @ [dead_letterer, ..] in DEATH_NOTES {
+        let name: Option<Value<'_>> = delivery.header(dead_letterer);
+        if name.as_ref().and_then(Value::as_str).is_some_and(is_own) {
+            names.extend(note);
+        }
+    }
+    names.into()
+}
