@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::feed::Source;
 use super::state::ConsumeState;
 use crate::client::topology::description::QueueFacts;
+use crate::declare::QueueType;
 use crate::error::OneLine;
 
 /// The delivery limit of RabbitMQ 4, unless the queue or a policy sets another one.
@@ -34,7 +35,13 @@ pub(super) fn endangers(source: &Source, facts: QueueFacts) -> bool {
 /// Whether a message with so many failed deliveries has used up half of its limit.
 fn is_near(delivery_count: u64, facts: QueueFacts) -> bool {
     let limit: u64 = facts.delivery_limit.unwrap_or(DEFAULT_DELIVERY_LIMIT);
-    delivery_count >= (limit / 2).max(1)
+    may_have_limit(facts) && delivery_count >= (limit / 2).max(1)
+}
+
+/// A classic queue counts nothing. A message in it can still have a count, from the quorum queue
+/// out of which it was forwarded.
+fn may_have_limit(facts: QueueFacts) -> bool {
+    facts.queue_type != Some(QueueType::Classic) || facts.delivery_limit.is_some()
 }
 
 /// Reports that messages have gone back unread. `delivery_count` is the highest among them.
@@ -62,9 +69,7 @@ pub(super) fn report_if_dropped(
     delivery_count: u64,
     facts: QueueFacts,
 ) {
-    let default: Option<u64> = source
-        .broker
-        .limits_deliveries
+    let default: Option<u64> = (source.broker.limits_deliveries && may_have_limit(facts))
         .then_some(DEFAULT_DELIVERY_LIMIT);
     let has_failed: bool = source.broker.counts_requeues || source.channel.close_reason().is_some();
     // A higher count proves that the queue has another limit.

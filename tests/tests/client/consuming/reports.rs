@@ -1,8 +1,8 @@
 //! A subscription that stalls, or loses messages, or is about to, says so.
 
-use amqp_client::Overflow;
 use amqp_client::QueueType::{Classic, Quorum, Stream};
 use amqp_client::client::{ClientEvent, NotReady};
+use amqp_client::{Message, Overflow};
 use amqp_tests::{Log, Version};
 use tracing::Level;
 
@@ -81,4 +81,36 @@ async fn unread_messages_near_the_delivery_limit_are_logged_on_v4_0() {
         client.close().await.unwrap();
     }
     assert_eq!(log.count("delivery limit"), 1);
+}
+
+/// A forwarded message keeps the count of its last queue, and a classic queue never changes it.
+#[tokio::test]
+async fn only_a_queue_that_may_have_a_delivery_limit_is_said_to_drop_messages() {
+    let log = Log::of_this_thread(Level::WARN);
+    let stage = Stage::in_memory(Version::V4_0).await;
+    let check = async |kind, is_known| {
+        let queue = Queue::new(stage, kind).await;
+        for number in 0..30 {
+            let forwarded = Message::new(number.to_string()).header("x-delivery-count", 20);
+            queue.publish("", &queue.name, forwarded).await;
+        }
+        let mut losses = 0;
+        for _ in 0..=20 {
+            let client = match is_known {
+                true => queue.client_that_knows().await,
+                false => queue.client().await,
+            };
+            ack(&mut client.consume(queue.consume()).await.unwrap(), 1).await;
+            client.close().await.unwrap();
+            losses += client.metrics().losses;
+        }
+        queue.until_ready(if kind == Classic { 9 } else { 0 }).await;
+        (losses, log.count(&queue.name) > 0)
+    };
+    let reports = tokio::join!(
+        check(Classic, true),
+        check(Quorum, true),
+        check(Quorum, false)
+    );
+    assert_eq!(reports, ((0, false), (1, true), (1, true)));
 }
