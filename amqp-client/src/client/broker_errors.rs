@@ -201,6 +201,12 @@ mod tests {
             (403, "ACCESS_REFUSED - access to queue 'q' in vhost '/' refused for user 'u', backend ldap returned an error: timeout", Unavailable),
             (406, "PRECONDITION_FAILED - inequivalent arg 'durable' for queue 'q' in vhost '/'", Refused),
             (406, "PRECONDITION_FAILED - stream queue 'q' in vhost '/' does not have a running replica on the local node", Unavailable),
+            // 3.12.5 to 3.13.7
+            (406, "PRECONDITION_FAILED - queue 'queue 'q' in vhost '/'' does not have a running replica on the local node", Unavailable),
+            // Before 3.12.5, this is the answer of a node that is no member of the stream.
+            (406, "PRECONDITION_FAILED - queue 'queue 'q' in vhost '/'' does not have a replica on the local node", Refused),
+            (406, "PRECONDITION_FAILED - queue 'q' in vhost '/' in use", Refused),
+            (406, "PRECONDITION_FAILED - queue 'q' in vhost '/' not empty", Refused),
             (503, "COMMAND_INVALID - unknown exchange type 'q'", Refused),
             (506, "RESOURCE_ERROR - queue 'q' in vhost '/' does not have a running local replica", Unavailable),
             (540, "NOT_IMPLEMENTED - basic.get not supported by stream queues queue 'q' in vhost '/'", Refused),

@@ -53,6 +53,13 @@ fn reason(code: ReplyCode, text: &str) -> Reason {
 
         // "... does not have a running replica on the local node". No other 406 begins like this.
         ReplyCode::PRECONDITION_FAILED if starts("stream queue '") => Reason::QueueDown,
+        // The same from 3.12.5 to 3.13.7. Earlier versions lack the word "running", and mean that
+        // the node is no member of the stream, which waiting does not change.
+        ReplyCode::PRECONDITION_FAILED
+            if starts("queue 'queue '") && ends("a running replica on the local node") =>
+        {
+            Reason::QueueDown
+        }
         // LavinMQ has no other sign of a full disk.
         ReplyCode::PRECONDITION_FAILED if starts("Server low on disk space") => Reason::LowOnDisk,
         ReplyCode::PRECONDITION_FAILED if starts("invalid arg 'x-stream-offset'") => {
