@@ -6,12 +6,13 @@ use std::time::Duration;
 use amqp_client::client::{
     Client, Delivery, FailureReason, NotSentReason, RequestFailure, Requester,
 };
-use amqp_client::{Message, QueueDeclare, Topology};
+use amqp_client::{Consume, Message, QueueDeclare, Topology};
 use amqp_codec::MethodId;
-use amqp_tests::Version;
+use amqp_tests::{Log, Version};
 use futures_util::future::join_all;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
+use tracing::Level;
 
 use crate::support::*;
 
@@ -217,4 +218,35 @@ async fn an_invalid_reply_is_replaced_by_its_error() {
     assert!(matches!(failure, RequestFailure::Failed(_)), "{failure:?}");
     println!("{failure}");
     until("the ack", || broker.queue("square").unacked() == 0).await;
+}
+
+#[tokio::test]
+async fn replies_without_a_correlation_id_cause_one_warning() {
+    const WARNING: &str = "no correlation id";
+    let log = Log::of_this_thread(Level::WARN);
+    let (_broker, client) = stage().await;
+    let mut requests = client.consume(Consume::new("work")).await.unwrap();
+    let publisher = client.publisher();
+    // Sends a stray reply and then the right one, which shows that the first has been read.
+    let mut answer = async |stray: Message| {
+        let request = next(&mut requests).await;
+        let properties = request.properties();
+        let (to, id) = (properties.reply_to.unwrap(), properties.correlation_id);
+        for reply in [stray, message("right").correlation_id(id.unwrap())] {
+            publisher.publish("", &to, reply).await.unwrap();
+        }
+        request.ack();
+    };
+    for (stray, warnings) in [
+        (message("late").correlation_id("of an earlier request"), 0),
+        (message("bare"), 1),
+        (message("bare"), 1),
+        (message("empty").correlation_id(""), 1),
+    ] {
+        // Each requester has a channel of its own.
+        let requester = client.requester();
+        let (reply, ()) = tokio::join!(requester.request("work", message("1")), answer(stray));
+        assert_eq!(reply.unwrap().body(), b"right");
+        assert_eq!(log.count(WARNING), warnings, "{}", log.text());
+    }
 }

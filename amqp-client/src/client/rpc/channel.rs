@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use amqp_codec::ShortStr;
 use parking_lot::Mutex;
@@ -17,6 +18,9 @@ use crate::client::session::pool::{Pool, PublishChannel};
 use crate::declare::QueueDeclare;
 use crate::error::{Error, UsageError};
 use crate::message::Publication;
+
+/// The least time between two warnings about replies without a correlation id.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A channel for requests and their replies.
 pub(super) struct RequestChannel {
@@ -164,11 +168,30 @@ impl Drop for Dispatch {
 async fn dispatch_replies(mut replies: Consumer, dispatch: Dispatch) {
     while let Some(Ok(reply)) = replies.next().await {
         let id = reply.properties().correlation_id.unwrap_or_default();
+        if id.is_empty() {
+            warn_of_missing_id();
+        }
         // If the request has timed out or was cancelled, its reply is dropped.
         if let Some(sender) = take_request(&dispatch.0, &id.into_owned()) {
             let _ = sender.send(reply);
         }
     }
+}
+
+/// The interval is not kept for each channel, because a program may use a new one for each request.
+#[cold]
+fn warn_of_missing_id() {
+    static LAST_WARNING: Mutex<Option<Instant>> = Mutex::new(None);
+    let mut last = LAST_WARNING.lock();
+    if last.is_some_and(|at| at.elapsed() < WARNING_INTERVAL) {
+        return;
+    }
+    *last = Some(Instant::now());
+    drop(last);
+    tracing::warn!(
+        "a reply has no correlation id and is dropped, so its request will time out: the server \
+         must copy the property correlation_id from the request to the reply"
+    );
 }
 
 #[cfg(test)]
