@@ -19,6 +19,7 @@ use crate::auth::Secret;
 use crate::config::{Pem, TlsConfigError};
 
 const INTEGER: u8 = 0x02;
+const OBJECT_IDENTIFIER: u8 = 0x06;
 const SEQUENCE: u8 = 0x30;
 
 const BEGIN: &str = "-----BEGIN ";
@@ -126,8 +127,11 @@ impl<'p> Contents<'p> {
             [0xfe, 0xed, 0xfe, 0xed, ..] | [0xce, 0xce, 0xce, 0xce, ..] => {
                 Err(self.needs_converting(JKS))
             }
-            // A long length, or the version of a short key, tells DER from a text that begins with "0".
-            [SEQUENCE, 0x80..=0x83, ..] | [SEQUENCE, _, INTEGER, ..] => self.add_der(bytes),
+            // What tells DER from a text that begins with "0": a long length, the version of a
+            // short key, or the cipher of a short encrypted key.
+            [SEQUENCE, 0x80..=0x83, ..]
+            | [SEQUENCE, _, INTEGER, ..]
+            | [SEQUENCE, _, SEQUENCE, _, OBJECT_IDENTIFIER, ..] => self.add_der(bytes),
             _ => self.add_pem(text),
         }
     }

@@ -117,6 +117,24 @@ async fn an_elliptic_curve_key_need_not_be_in_the_usual_form() {
 }
 
 #[tokio::test]
+async fn a_short_encrypted_key_in_der_is_told_from_text() {
+    let (mut stage, own) = stage_for("ed25519.pem");
+    for name in ["ed25519-3des.der", "ed25519-pbes2.der"] {
+        let der = fs::read(sample(name)).unwrap();
+        assert!(der[1] < 0x80);
+        for key in [base64(&der).into_bytes(), der] {
+            let tls = || trusting().client_certificate_pem(&*own, key.clone());
+            stage.works(name, tls().passphrase("sample"), &own).await;
+            stage.fails(name, tls(), &["is encrypted"]).await;
+        }
+    }
+    // "0" is also the tag of a sequence.
+    let numbered = format!("0001 the authority\n{}", text(&sample("own-ca.pem")));
+    stage.works("text", Tls::new().ca_pem(numbered), "").await;
+    stage.end();
+}
+
+#[tokio::test]
 async fn a_huge_file_is_refused() {
     let mut stage = Stage::new();
     let file = huge_file();

@@ -29,6 +29,13 @@ openssl pkcs12 -export -in self-signed.pem -inkey p256.key -passout pass:sample 
 openssl pkcs8 -topk8 -in p256.key -passout pass:sample -scrypt -scrypt_N 2 -scrypt_r 1 -outform DER -out scrypt.der
 openssl pkcs8 -topk8 -in p256.key -passout pass:sample -v2 camellia128 -out camellia.key
 
+# These keys are so short that their DER has a length of one byte.
+openssl genpkey -algorithm ED25519 -out ed25519.key
+self_signed -key ed25519.key -addext $leaf -out ed25519.pem
+openssl pkcs8 -topk8 -in ed25519.key -passout pass:sample -v1 PBE-SHA1-3DES -outform DER -out ed25519-3des.der
+openssl pkcs8 -topk8 -in ed25519.key -passout pass:sample -v2 des3 -v2prf hmacWithSHA1 -outform DER -out ed25519-pbes2.der
+rm ed25519.key
+
 rm -f keytool.p12
 keytool -genkeypair -keyalg EC -dname CN=guest -startdate 2020/01/01 -validity 36500 -alias client -keystore keytool.p12 -storepass sample
 keytool -importcert -noprompt -file own-ca.pem -alias server -keystore keytool.p12 -storepass sample
