@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use amqp_codec::{ContentHeader, Method, Table, basic, frame, table};
+use amqp_codec::{ContentHeader, Method, Table, basic, frame, queue, table};
 use amqp_tests::RawClient;
 use amqp_tests::wire::Event;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::ledger::{Id, Ledger};
-use crate::queues::{DEAD_LETTERS, Feature, Kind};
+use crate::queues::{DEAD_LETTERS, Feature, Kind, Queue};
 use crate::verdict::{PATIENCE, Verdict};
 
 pub(crate) async fn run(address: SocketAddr, vhost: &str, ledger: &Ledger, verdict: &Verdict) {
@@ -39,23 +39,65 @@ pub(crate) async fn run(address: SocketAddr, vhost: &str, ledger: &Ledger, verdi
 /// a stream does while it recovers from an outage.
 async fn search(mut raw: RawClient, owed: &RefCell<BTreeSet<Id>>) -> bool {
     while !owed.borrow().is_empty() {
-        let Event::Frame(frame) = raw.next_on(1).await else {
+        let Some(id) = next_id(&mut raw).await else {
             return false;
         };
+        owed.borrow_mut().remove(&id);
+    }
+    true
+}
+
+/// Returns `None` if the broker ends the consumer.
+async fn next_id(raw: &mut RawClient) -> Option<Id> {
+    loop {
+        let Event::Frame(frame) = raw.next_on(1).await else {
+            return None;
+        };
         match frame.method() {
-            Some(Method::ChannelClose(_) | Method::BasicCancel(_)) => return false,
+            Some(Method::ChannelClose(_) | Method::BasicCancel(_)) => return None,
             None if frame.kind == frame::HEADER => {
                 let header = ContentHeader::decode(&frame.payload).unwrap();
                 // The messages of a control have no id.
                 if let Some(id) = header.properties.message_id {
-                    owed.borrow_mut()
-                        .remove(&id.to_string_lossy().parse().unwrap());
+                    return Some(id.to_string_lossy().parse().unwrap());
                 }
             }
             _ => {}
         }
     }
-    true
+}
+
+/// The messages that are ready in a queue, which stay there. Those of a channel that has just
+/// closed may be missing, and a deleted queue has none.
+pub(crate) async fn ready(address: SocketAddr, vhost: &str, queue: &Queue) -> BTreeSet<Id> {
+    let mut ids = BTreeSet::new();
+    let read = async {
+        let count = count(address, vhost, &queue.name).await?;
+        let mut raw = consume(address, vhost, &queue.name, queue.kind).await;
+        for _ in 0..count {
+            ids.insert(next_id(&mut raw).await?);
+        }
+        Some(())
+    };
+    // The search for confirmed messages judges a queue that does not deliver.
+    let _ = timeout(PATIENCE / 6, read).await;
+    ids
+}
+
+/// The number of ready messages, if there are any.
+async fn count(address: SocketAddr, vhost: &str, queue: &str) -> Option<u32> {
+    let mut raw = RawClient::open(address, vhost).await;
+    raw.open_channel(1).await;
+    let declare = queue::Declare {
+        queue: queue.try_into().unwrap(),
+        passive: true,
+        ..Default::default()
+    };
+    raw.send(1, declare).await;
+    match raw.next_on(1).await.method()? {
+        Method::QueueDeclareOk(declared) => Some(declared.message_count).filter(|count| *count > 0),
+        _ => None,
+    }
 }
 
 /// Starts a consumer on channel 1, which gets all messages of the queue.

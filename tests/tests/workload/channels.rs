@@ -6,6 +6,7 @@ mod consuming;
 mod declaring;
 mod ending;
 mod publishing;
+mod removals;
 mod session;
 mod settling;
 mod steps;
@@ -24,6 +25,7 @@ use crate::queues::{Kind, Queue};
 use crate::seed::Seed;
 use actor::Actor;
 use bystander::Bystander;
+use removals::Removals;
 use steps::Mix;
 
 pub(crate) async fn run(seed: Arc<Seed>, mut rng: Rng) -> Option<()> {
@@ -33,20 +35,21 @@ pub(crate) async fn run(seed: Arc<Seed>, mut rng: Rng) -> Option<()> {
     let echo = verdict
         .require(0, "the operator", operator.prepare())
         .await?;
-    let is_over = Cell::new(false);
+    let (is_over, removals) = (Cell::new(false), Arc::default());
     let operator = operator.run(rng.fork(), verdict, || is_over.get());
     let actors = async {
-        act(seed.clone(), rng).await;
+        act(seed.clone(), &removals, rng).await;
         is_over.set(true);
     };
     tokio::select! {
         _ = async { tokio::join!(operator, actors) } => {}
         Err(error) = echo => verdict.call_failed(0, "the operator", &error),
     }
+    removals.check(&seed).await;
     Some(())
 }
 
-async fn act(seed: Arc<Seed>, mut rng: Rng) -> Option<()> {
+async fn act(seed: Arc<Seed>, removals: &Arc<Removals>, mut rng: Rng) -> Option<()> {
     let verdict = &seed.verdict;
     let channel_max = rng.choice([2, 4, 8, 2047, 2047]).unwrap();
     let options = seed.options.clone().channel_max(channel_max);
@@ -60,7 +63,7 @@ async fn act(seed: Arc<Seed>, mut rng: Rng) -> Option<()> {
     let mix = Mix::random(&mut rng);
     let mut actors = JoinSet::new();
     for _ in 0..rng.u16(4..=12).min(channel_max) {
-        actors.spawn(Actor::new(&seed, &connection, &mix, rng.fork()).run());
+        actors.spawn(Actor::new(&seed, &connection, removals, &mix, rng.fork()).run());
     }
     while !actors.is_empty() {
         sleep(Duration::from_millis(10)).await;

@@ -22,11 +22,35 @@ pub(crate) struct Frames {
     connections: Arc<AtomicUsize>,
 }
 
-struct Entry {
-    at: Instant,
+#[derive(Clone)]
+pub(crate) struct Entry {
+    pub(crate) at: Instant,
     connection: usize,
-    sender: Side,
-    frame: OwnedFrame,
+    pub(crate) sender: Side,
+    pub(crate) frame: OwnedFrame,
+}
+
+/// An ack, a nack or a reject.
+#[derive(Clone, Copy)]
+pub(crate) struct Settlement {
+    tag: u64,
+    multiple: bool,
+}
+
+impl Settlement {
+    pub(crate) fn of(method: &Method<'_>) -> Option<Self> {
+        let (tag, multiple) = match method {
+            Method::BasicAck(ack) => (ack.delivery_tag, ack.multiple),
+            Method::BasicNack(nack) => (nack.delivery_tag, nack.multiple),
+            Method::BasicReject(reject) => (reject.delivery_tag, false),
+            _ => return None,
+        };
+        Some(Settlement { tag, multiple })
+    }
+
+    pub(crate) fn covers(self, tag: u64) -> bool {
+        tag == self.tag || self.multiple && (tag < self.tag || self.tag == 0)
+    }
 }
 
 impl Frames {
@@ -67,6 +91,22 @@ impl Frames {
             }
             out.pass(passing);
         })
+    }
+
+    /// The number of methods so far.
+    pub(crate) fn position(&self) -> usize {
+        self.entries.lock().unwrap().len()
+    }
+
+    /// The methods of a channel from this position on, until its number is used again.
+    pub(crate) fn of_channel(&self, channel: u16, position: usize) -> Vec<Entry> {
+        let entries = self.entries.lock().unwrap();
+        entries[position..]
+            .iter()
+            .filter(|entry| entry.frame.channel == channel)
+            .take_while(|entry| !matches!(entry.frame.method(), Some(Method::ChannelOpen(_))))
+            .cloned()
+            .collect()
     }
 
     /// The last methods of this channel, or of all channels for 0. Each line names its

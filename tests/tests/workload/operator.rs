@@ -13,6 +13,8 @@ use crate::verdict::Verdict;
 
 /// The queue of requests that are answered with their own body.
 pub(crate) const ECHO: &str = "echo";
+/// A classic queue that never gets a message.
+pub(crate) const IDLE: &str = "idle";
 /// Bounds the messages of a slow seed.
 const ROUNDS: usize = 100;
 
@@ -49,6 +51,9 @@ impl Operator {
         let channel = self.connection.open_channel().await?;
         channel
             .queue_declare(QueueDeclare::new(ECHO).exclusive())
+            .await?;
+        channel
+            .queue_declare(QueueDeclare::new(IDLE).durable())
             .await?;
         let mut requests = channel.consume(Consume::new(ECHO).no_ack()).await?;
         Ok(async move {

@@ -1,6 +1,10 @@
 //! Why a seed may end early without failing, and how often.
 
 use std::fmt;
+use std::time::Duration;
+
+/// The time that the client gives a quorum queue before it closes a channel.
+pub(crate) const PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Reason {
@@ -8,6 +12,7 @@ pub(crate) enum Reason {
     ResourceError,
     ConsumerNotCancelled,
     PauseTooShort,
+    ReplacedDuringGets,
     QueueNotFormed,
     KeptByLostNode,
 }
@@ -16,13 +21,17 @@ pub(crate) enum Reason {
 /// reason that is not listed must not occur.
 pub(crate) type Shares = &'static [(Reason, f64)];
 
-pub(crate) const ON_CHANNELS: Shares =
-    &[(Reason::InternalError, 0.12), (Reason::ResourceError, 0.08)];
+pub(crate) const ON_CHANNELS: Shares = &[
+    (Reason::InternalError, 0.12),
+    (Reason::ResourceError, 0.08),
+    (Reason::PauseTooShort, 0.01),
+];
 
 pub(crate) const ON_CLIENT: Shares = &[
     (Reason::InternalError, 0.06),
     (Reason::ResourceError, RARE),
     (Reason::ConsumerNotCancelled, 0.03),
+    (Reason::ReplacedDuringGets, 0.01),
     (Reason::PauseTooShort, RARE),
 ];
 
@@ -56,6 +65,9 @@ impl fmt::Display for Reason {
                 "RabbitMQ has not cancelled a consumer of a deleted queue"
             }
             Reason::PauseTooShort => "the client's pause before a close was too short",
+            Reason::ReplacedDuringGets => {
+                "RabbitMQ may have applied a settlement to the successor of a classic queue"
+            }
             Reason::QueueNotFormed => {
                 "RabbitMQ cannot start a quorum queue that was new in an outage"
             }

@@ -117,7 +117,7 @@ fn each_reason_is_bounded_near_its_share() {
 
     for (shares, reason, seeds, most) in [
         (ON_CHANNELS, Reason::InternalError, 300, 59),
-        (ON_CHANNELS, Reason::PauseTooShort, 300, 0),
+        (ON_CHANNELS, Reason::ReplacedDuringGets, 300, 0),
         (ON_CLIENT, Reason::PauseTooShort, 5, 1),
         (ON_CLIENT, Reason::PauseTooShort, 300, 4),
     ] {

@@ -9,6 +9,7 @@ use fastrand::Rng;
 use futures_util::FutureExt as _;
 use tokio::time::{sleep, timeout};
 
+use super::removals::Removals;
 use super::session::Session;
 use super::steps::Mix;
 use crate::ledger::LARGEST_BODY;
@@ -21,6 +22,7 @@ const CHANNELS: usize = 5;
 
 pub(super) struct Actor {
     pub(super) seed: Arc<Seed>,
+    pub(super) removals: Arc<Removals>,
     pub(super) mix: Mix,
     pub(super) rng: Rng,
     pub(super) private: Queue,
@@ -30,13 +32,20 @@ pub(super) struct Actor {
 }
 
 impl Actor {
-    pub(super) fn new(seed: &Arc<Seed>, connection: &Connection, mix: &Mix, mut rng: Rng) -> Self {
+    pub(super) fn new(
+        seed: &Arc<Seed>,
+        connection: &Connection,
+        removals: &Arc<Removals>,
+        mix: &Mix,
+        mut rng: Rng,
+    ) -> Self {
         let kind = match rng.u8(..5) {
             0 => Kind::Quorum,
             _ => Kind::Classic,
         };
         Actor {
             seed: seed.clone(),
+            removals: removals.clone(),
             mix: mix.clone(),
             private: Queue::private(kind),
             allowance: rng

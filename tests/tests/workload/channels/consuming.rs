@@ -12,8 +12,12 @@ use super::actor::usage_error;
 use super::session::{Mode, Session};
 use super::steps::Step;
 use crate::ledger::Id;
+use crate::operator::IDLE;
 use crate::queues::{Kind, Queue, Usage};
 use crate::verdict::ensure;
+
+/// More acks than a channel sends to a quorum queue before it holds them back.
+const BACKLOG: usize = 60;
 
 /// A consumer, and what it must get.
 pub(super) struct Reader {
@@ -182,6 +186,36 @@ impl<M: Mode> Session<'_, M> {
         };
         let (replaced, cancelled) = tokio::join!(seed.operator.replace(&queue), cancel);
         replaced.and(cancelled)
+    }
+
+    /// Stops as a service does: cancels a busy consumer, finishes its backlog, and then cancels an
+    /// idle consumer of another queue, whose reply proves nothing about those acks.
+    pub(super) async fn wind_down(&mut self) -> Result<(), Error> {
+        // Redeliveries would show the client that it is a quorum queue, and so make it careful.
+        let queue = Queue::private(Kind::Quorum);
+        self.seed.operator.declare(&queue).await?;
+        let mut idle = self.channel.consume(Consume::new(IDLE)).await?;
+        for _ in 0..BACKLOG {
+            let (id, message) = self.message(&queue, 16);
+            let sent = self.channel.publish("", &queue.name, message).await?;
+            self.track(&queue, id, sent);
+        }
+        self.commit().await?;
+        let consume = Consume::new(&queue.name).prefetch(200);
+        let mut busy = Reader {
+            consumer: self.channel.consume(consume).await?,
+            queue,
+            has_acks: true,
+            next_offset: None,
+        };
+        for _ in 0..BACKLOG {
+            let next = self.next(&mut busy).await?;
+            ensure(next.is_some(), || "the consumer has ended".into())?;
+        }
+        self.read_to_end(busy).await?;
+        self.ack_singly()?;
+        self.commit().await?;
+        idle.cancel().await
     }
 
     async fn read_to_end(&mut self, mut reader: Reader) -> Result<(), Error> {

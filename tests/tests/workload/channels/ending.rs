@@ -11,6 +11,8 @@ use crate::verdict::ensure;
 
 /// The name of no queue and no exchange.
 const MISSING: &str = "missing";
+/// The text of a close that does not wait.
+pub(super) const AT_ONCE: &str = "at once";
 
 impl<M: Mode> Session<'_, M> {
     pub(super) async fn end(mut self, ending: Ending) -> Result<(), Error> {
@@ -20,10 +22,14 @@ impl<M: Mode> Session<'_, M> {
         }
         match ending {
             Ending::Close => _ = self.actor.may_drop(self.channel.close()).await?,
+            Ending::WindDown => {
+                self.wind_down().await?;
+                self.channel.close().await?;
+            }
             Ending::CloseAtOnce => {
                 return self
                     .channel
-                    .close_with(ReplyCode::REPLY_SUCCESS, "at once")
+                    .close_with(ReplyCode::REPLY_SUCCESS, AT_ONCE)
                     .await;
             }
             Ending::Drop => return Ok(()),

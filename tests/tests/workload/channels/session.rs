@@ -8,6 +8,7 @@ use amqp_client::{Channel, Confirm, Consumer, Error, TxChannel, mode};
 
 use super::actor::Actor;
 use super::consuming::Reader;
+use super::removals::Incarnation;
 use super::settling::Deliveries;
 use super::steps::Step;
 use crate::ledger::Id;
@@ -22,6 +23,7 @@ pub(super) struct Session<'a, M> {
     pub(super) actor: &'a mut Actor,
     pub(super) seed: Arc<Seed>,
     pub(super) channel: Channel<M>,
+    pub(super) incarnation: Incarnation,
     pub(super) readers: Vec<Reader>,
     /// The consumer tags that the actor has chosen on this channel, each with its queue.
     pub(super) tags: BTreeSet<(Queue, String)>,
@@ -38,6 +40,10 @@ impl<'a, M: Mode> Session<'a, M> {
     pub(super) fn new(actor: &'a mut Actor, channel: Channel<M>) -> Self {
         Session {
             seed: actor.seed.clone(),
+            incarnation: Incarnation {
+                number: channel.id().number,
+                position: actor.seed.frames.position(),
+            },
             actor,
             channel,
             readers: Vec::new(),

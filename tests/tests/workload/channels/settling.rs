@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::mem::take;
+use std::time::Instant;
 
 use amqp_client::error::{ErrorKind, UsageError};
 use amqp_client::{Acker, Delivery, Error};
 
+use super::removals::Removal;
 use super::session::{Mode, Session};
 use crate::ledger::Id;
 use crate::queues::Kind;
@@ -53,6 +55,16 @@ impl Deliveries {
 impl<M: Mode> Session<'_, M> {
     pub(super) fn ack_all(&mut self) -> Result<(), Error> {
         for held in take(&mut self.deliveries.held) {
+            self.settle(held, Settlement::Ack)?;
+        }
+        Ok(())
+    }
+
+    /// The oldest delivery stays unsettled, so the client cannot join these acks into one.
+    pub(super) fn ack_singly(&mut self) -> Result<(), Error> {
+        let held = &mut self.deliveries.held;
+        held.sort_by_key(|held| held.acker.tag().number());
+        for held in held.split_off(held.len().min(1)) {
             self.settle(held, Settlement::Ack)?;
         }
         Ok(())
@@ -118,17 +130,28 @@ impl<M: Mode> Session<'_, M> {
             .uncommitted
             .extend(settled.into_iter().map(|held| (held, how)));
         if M::transactional(&mut self.channel).is_none() {
-            self.apply_settlements();
+            let removals = self.apply_settlements();
+            self.actor.removals.add(self.incarnation, removals);
         }
     }
 
-    pub(super) fn apply_settlements(&mut self) {
+    /// Tells the ledger which messages may be gone, and returns them.
+    pub(super) fn apply_settlements(&mut self) -> Vec<Removal> {
+        let mut removals = Vec::new();
         for (held, how) in self.deliveries.uncommitted.drain(..) {
             match how {
-                Settlement::Ack | Settlement::Reject => self.seed.ledger.remove(held.id),
+                Settlement::Ack | Settlement::Reject => {
+                    self.seed.ledger.remove(held.id);
+                    removals.push(Removal {
+                        id: held.id,
+                        tag: held.acker.tag().number(),
+                        at: Instant::now(),
+                    });
+                }
                 Settlement::Requeue => {}
             }
         }
+        removals
     }
 
     pub(super) async fn recover(&mut self) -> Result<(), Error> {
@@ -143,9 +166,10 @@ impl<M: Mode> Session<'_, M> {
 
     pub(super) async fn commit(&mut self) -> Result<(), Error> {
         // They can take effect even if the commit fails.
-        self.apply_settlements();
+        let removals = self.apply_settlements();
         if let Some(channel) = M::transactional(&mut self.channel) {
             drop(channel.commit().await?);
+            self.actor.removals.add(self.incarnation, removals);
             for id in self.uncommitted.drain(..) {
                 self.seed.ledger.confirm(id);
             }

@@ -30,6 +30,7 @@ pub(super) enum Step {
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Ending {
     Close,
+    WindDown,
     CloseAtOnce,
     Drop,
     DropCommit,
@@ -67,7 +68,8 @@ const OPTIONAL_STEPS: [Step; 17] = [
     Step::Rollback,
 ];
 
-const OPTIONAL_ENDINGS: [Ending; 6] = [
+const OPTIONAL_ENDINGS: [Ending; 7] = [
+    Ending::WindDown,
     Ending::CloseAtOnce,
     Ending::Drop,
     Ending::DropCommit,
