@@ -13,6 +13,7 @@ mod leftovers;
 mod placing;
 mod program;
 mod publishing;
+mod replaced;
 mod service;
 mod subscribing;
 mod transactions;

@@ -295,6 +295,10 @@ impl History {
         self.deleted.contains_key(queue)
     }
 
+    pub(super) fn is_deletion_over(&self, queue: &str) -> bool {
+        self.deleted.get(queue).is_some_and(|next| *next != Id::MAX)
+    }
+
     /// Whether the message was made before a deletion of its queue was over.
     pub(super) fn met_deletion(&self, queue: &Queue, id: Id) -> bool {
         self.deleted.get(&queue.name).is_some_and(|next| id < *next)

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use amqp_client::Error;
 use amqp_codec::basic::Properties;
@@ -12,14 +12,14 @@ use amqp_codec::{ContentHeader, Limits, Method, MethodId, OwnedFrame, Table, bas
 use amqp_tests::proxy::{Passing, Unit};
 
 use super::history::{Cancel, History, Reader, ReaderId, SUBSCRIPTION, Settlements, Stage};
+use super::replaced::Gets;
 use crate::ledger::Id;
 use crate::seed::Seed;
+use crate::set_aside::PAUSE;
 use crate::verdict::ensure;
 
 /// Takes the place of a consumer tag.
 const GETS: &str = "";
-/// The time that the client gives a quorum queue before it closes a channel.
-const PAUSE: Duration = Duration::from_millis(200);
 const CONSUME: MethodId = MethodId::BASIC_CONSUME;
 
 pub(super) fn watch(seed: &Seed, history: Arc<Mutex<History>>) {
@@ -67,6 +67,7 @@ struct Channel {
     routing_key: String,
     /// When the broker last answered a cancel, or a get with a message.
     answered: Option<Instant>,
+    gets: Gets,
 }
 
 impl Wire {
@@ -88,6 +89,9 @@ impl Wire {
 
     fn client_sends(&mut self, history: &mut History, frame: &OwnedFrame) -> Result<(), Error> {
         let channel = self.channels.entry(frame.channel).or_default();
+        if let Some(method) = frame.method() {
+            channel.gets.client_sends(history, &method);
+        }
         match frame.method() {
             Some(Method::BasicPublish(publish)) => {
                 channel.routing_key = publish.routing_key.to_string()
@@ -135,6 +139,10 @@ impl Wire {
             }
             Some(Method::BasicGetOk(got)) => {
                 channel.answered = Some(Instant::now());
+                if let Some(header) = unit.frames.get(1) {
+                    let id = message_id(&properties(header));
+                    channel.gets.got(history, got.delivery_tag, id);
+                }
                 return channel.deliver(history, GETS, got.redelivered, unit);
             }
             Some(Method::BasicCancelOk(cancelled)) => {
