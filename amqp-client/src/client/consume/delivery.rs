@@ -45,9 +45,12 @@ pub struct Delivery {
     origin: Origin,
     keeper: Mutex<Keeper>,
     attempt: AtomicU32,
-    /// The headers that the retries of a worker have added.
-    bookkeeping: Box<[&'static str]>,
+    /// Boxed, because few deliveries have any.
+    bookkeeping: Option<Box<Bookkeeping>>,
 }
+
+/// The names of the headers that the retries of a worker have added.
+struct Bookkeeping(Vec<&'static str>);
 
 enum Origin {
     Broker(Received),
@@ -72,7 +75,7 @@ impl Delivery {
             origin,
             keeper: Mutex::new(Keeper::Itself(progress)),
             attempt: AtomicU32::new(1),
-            bookkeeping: Box::default(),
+            bookkeeping: None,
         }
     }
 
@@ -236,8 +239,8 @@ impl Delivery {
         self.message_mut().set_route(exchange, routing_key);
     }
 
-    pub(in crate::client) fn leave_out_of_copies(&mut self, headers: Box<[&'static str]>) {
-        self.bookkeeping = headers;
+    pub(in crate::client) fn leave_out_of_copies(&mut self, headers: Vec<&'static str>) {
+        self.bookkeeping = Some(Box::new(Bookkeeping(headers)));
     }
 
     pub(super) fn source(&self) -> Option<&Arc<Source>> {
@@ -344,8 +347,13 @@ impl fmt::Debug for Delivery {
 /// the worker's [retries](crate::guide::retries#where-a-failed-message-goes) have added.
 impl From<&Delivery> for Message {
     fn from(delivery: &Delivery) -> Self {
-        let headers = delivery.bookkeeping.iter().copied();
-        headers.fold(Message::from(&**delivery), Message::without_header)
+        let message: Message = Message::from(&**delivery);
+        match delivery.bookkeeping.as_deref() {
+            Some(Bookkeeping(names)) => {
+                names.iter().copied().fold(message, Message::without_header)
+            }
+            None => message,
+        }
     }
 }
 

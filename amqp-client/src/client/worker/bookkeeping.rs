@@ -24,10 +24,10 @@ const DEATH_NOTES: [[&str; 3]; 2] = [
 
 /// Returns those headers of a message that the worker of `queue` has retried, or got from a replay.
 #[cold]
-pub(super) fn headers(delivery: &proto::Delivery, queue: &str) -> Box<[&'static str]> {
+pub(super) fn headers(delivery: &proto::Delivery, queue: &str) -> Vec<&'static str> {
     // There they are another worker's record of why the message was parked.
     if retry_queues::is_parked(queue) {
-        return Box::default();
+        return Vec::new();
     }
     let is_own = |other: &str| retry_queues::belongs_to(queue, other);
     let mut names: Vec<&'static str> = vec![RETRIES, ERROR, route::EXCHANGE, route::ROUTING_KEY];
@@ -41,5 +41,5 @@ pub(super) fn headers(delivery: &proto::Delivery, queue: &str) -> Box<[&'static 
             names.extend(note);
         }
     }
-    names.into()
+    names
 }
