@@ -37,6 +37,8 @@ pub struct Batch {
     spliced: VecDeque<(usize, Bytes)>,
     /// The total length of the bodies in `spliced`, in bytes.
     spliced_len: usize,
+    /// Whether the transport has taken all bytes from `write_to`, but has failed to flush them.
+    awaits_flush: bool,
 }
 
 impl Batch {
@@ -45,15 +47,17 @@ impl Batch {
         Batch::default()
     }
 
-    /// Whether all of the batch has been written.
+    /// Whether all of the batch has been written. After [`write_to`](Self::write_to), that includes
+    /// the flush.
     pub fn is_empty(&self) -> bool {
-        !self.has_remaining()
+        !self.has_remaining() && !self.awaits_flush
     }
 
     /// Writes the rest of the batch to a blocking or non-blocking transport, and flushes it.
     ///
     /// # Errors
     /// The transport's error, such as [`WouldBlock`](io::ErrorKind::WouldBlock). What was not written stays in the batch.
+    /// If only the flush has failed, the batch has no bytes left, but is not [empty](Self::is_empty) until another call succeeds.
     pub fn write_to(&mut self, mut transport: impl io::Write) -> io::Result<()> {
         while self.has_remaining() {
             let mut slices = [IoSlice::new(&[]); 16];
@@ -65,7 +69,9 @@ impl Batch {
                 Err(error) => return Err(error),
             }
         }
-        transport.flush()
+        let flushed: io::Result<()> = transport.flush();
+        self.awaits_flush = flushed.is_err();
+        flushed
     }
 
     /// Returns the frame buffer, and each large body with its offset in that buffer. Used for tracing.
@@ -153,6 +159,8 @@ impl Buf for Batch {
     /// If `count` is more than `remaining`, as [`Buf`] requires.
     fn advance(&mut self, mut count: usize) {
         assert!(count <= self.remaining(), "advanced beyond the end");
+        // An owner that advances the batch itself, or discards it, needs no reminder to flush.
+        self.awaits_flush = false;
         while count > 0 {
             let head_bytes = count.min(self.head().len());
             self.sent += head_bytes;
@@ -536,13 +544,14 @@ impl Outgoing {
     /// `out` to the transport.
     pub fn hand_out(&mut self, out: &mut Batch) {
         debug_assert!(
-            out.is_empty(),
+            !out.has_remaining(),
             "the previous batch must be written completely"
         );
         self.handed_out += self.batch.remaining() as u64;
         self.reply_bytes = 0;
         out.reset();
         std::mem::swap(out, &mut self.batch);
+        out.awaits_flush = std::mem::take(&mut self.batch.awaits_flush);
     }
 }
 

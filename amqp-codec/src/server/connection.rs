@@ -243,12 +243,13 @@ impl<D> Connection<D> {
     /// drops them.
     pub fn take_output(&mut self, written: &mut Batch, now: Instant) {
         self.time_late_close(now);
-        if written.has_remaining() {
+        if !written.is_empty() {
             let is_late = self.deadline.is_some_and(|deadline| now >= deadline);
-            if self.phase != Phase::Ended || !is_late {
+            if self.phase == Phase::Ended && is_late {
+                *written = Batch::new();
+            } else if written.has_remaining() {
                 return;
             }
-            *written = Batch::new();
         }
         for number in std::mem::take(&mut self.confirming) {
             if let Some(channel) = open(&mut self.channels, number) {

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use amqp_codec::server::{Batch, Config, Ended, Event};
+use amqp_codec::server::{Batch, Config, Connection, Ended, Event};
 use amqp_codec::{Table, connection, frame, queue};
 
 use crate::session::{Session, assert_closed, on};
@@ -192,5 +192,26 @@ fn the_last_bytes_are_written_in_time_or_dropped() {
     session.after(SECOND);
     assert_eq!(session.connection.deadline(), Some(session.now));
     session.connection.take_output(&mut batch, session.now);
+    assert!(batch.is_empty());
+}
+
+#[test]
+fn a_failed_flush_is_remembered_until_the_transport_ends() {
+    let now = std::time::Instant::now();
+    let (mut connection, mut input) = Connection::<()>::accept(Config::new(&[]).into(), now);
+    input.buffer().extend_from_slice(b"AMQP\x00\x00\x09\x01");
+    assert!(connection.poll(&mut input, now).is_none());
+    let mut batch = Batch::new();
+    connection.take_output(&mut batch, now);
+    let mut full = [0; 10];
+    assert!(
+        batch
+            .write_to(std::io::BufWriter::new(&mut full[..]))
+            .is_err()
+    );
+    connection.take_output(&mut batch, now);
+    assert!(!batch.is_empty());
+    connection.disconnected();
+    connection.take_output(&mut batch, now);
     assert!(batch.is_empty());
 }

@@ -27,7 +27,8 @@ pub(super) enum Writing {
 
 impl<P: PublishData> Connection<P> {
     /// Fills `batch` with the next bytes to send. Returns `false` if there is nothing to send. A batch
-    /// that has not been written completely stays as it is.
+    /// that has not been written completely stays as it is. If [`Batch::write_to`] could not flush the
+    /// transport, this call returns `true` until it has, even without new bytes.
     ///
     /// A connection that has ended can still have frames to send. They get the
     /// [close deadline](crate::ConnectOptions::close_deadline). After that time, or after the end of
@@ -37,7 +38,7 @@ impl<P: PublishData> Connection<P> {
         if self.writing == Writing::GivenUp {
             batch.advance(batch.remaining());
         }
-        let has_bytes: bool = !batch.is_empty() || self.fill(now, batch);
+        let has_bytes: bool = batch.has_remaining() || self.fill(now, batch) || !batch.is_empty();
         self.writing = match (self.writing, has_bytes) {
             (Writing::GivenUp, _) | (Writing::LastFrames(_), true) => self.writing,
             (Writing::Idle | Writing::Busy, true) => Writing::Busy,

@@ -186,6 +186,34 @@ fn a_batch_that_is_not_written_is_kept() {
 }
 
 #[test]
+fn a_failed_flush_is_repeated_until_it_succeeds_or_the_transport_ends() {
+    for ends in [false, true] {
+        let mut session = Session::open();
+        let (id, mut batch) = (session.channel(), Batch::new());
+        session.publish(id, plain("a"));
+        let (connection, now) = (&mut session.conn, session.now);
+        let mut full = [0; 10];
+        let mut stream = std::io::BufWriter::new(&mut full[..]);
+        for _ in 0..2 {
+            assert!(connection.poll_transmit(now, &mut batch));
+            assert!(batch.write_to(&mut stream).is_err());
+            assert!(!bytes::Buf::has_remaining(&batch) && !batch.is_empty());
+        }
+        // An owner that looks only at the bytes still gets the next ones.
+        session.publish(id, plain("b"));
+        let connection = &mut session.conn;
+        assert!(connection.poll_transmit(now, &mut batch) && bytes::Buf::has_remaining(&batch));
+        assert!(batch.write_to(&mut stream).is_err());
+        let written = connection.bytes_written(&batch);
+        match ends {
+            true => connection.handle_transport_end(written, CloseCause::EndOfStream),
+            false => batch.write_to(std::io::sink()).unwrap(),
+        }
+        assert!(!connection.poll_transmit(now, &mut batch) && batch.is_empty());
+    }
+}
+
+#[test]
 fn a_partial_write_tells_which_publishes_were_not_sent() {
     let mut session = Session::open();
     let id = session.confirm_channel(ConfirmOptions::default());
