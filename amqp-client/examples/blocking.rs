@@ -31,6 +31,7 @@ const HEARTBEAT_SECONDS: u16 = 1;
 const CONSUME_TIME: Duration = Duration::from_secs(4);
 const PREFETCH: u16 = 100;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(30);
 const READ_SIZE: usize = 16 * 1024;
 
 fn main() -> Result<()> {
@@ -63,6 +64,12 @@ fn publish_in_transaction(client: &mut BlockingClient) -> Result<()> {
     // A channel cannot have both confirms and transactions.
     let channel: ChannelId = client.open_channel()?;
     client.select_tx(channel)?;
+    // These are more than the outgoing buffer holds. Their queue ends with the connection.
+    client.queue_declare(channel, QueueDeclare::new("recipes").exclusive())?;
+    for _ in 0..1000 {
+        let recipe = Message::new(vec![b'.'; 1000]);
+        client.publish(channel, Publication::new("", "recipes", recipe)?)?;
+    }
     let message = Message::new("cake").persistent();
     client.publish(channel, Publication::new("", "orders", message)?)?;
     client.commit(channel)
@@ -103,6 +110,8 @@ impl BlockingClient {
             return Err("this client has no TLS".into());
         }
         let socket = TcpStream::connect(&options.addresses_or_default()[0])?;
+        // Otherwise a frame that follows an ack can wait 40 ms for the broker's TCP acknowledgement.
+        socket.set_nodelay(true)?;
         socket.set_write_timeout(Some(WRITE_TIMEOUT))?;
 
         let authenticator = Authenticator::new(&options);
@@ -162,11 +171,29 @@ impl BlockingClient {
         self.wait_for_reply(request)
     }
 
-    /// Buffers a message. The next call that waits writes it to the socket.
-    fn publish(&mut self, channel: ChannelId, publication: Publication) -> Result<()> {
-        // With several publishes in flight, pass an id for `()`. It comes back with the outcome.
-        self.connection.channel(channel)?.publish(publication, ())?;
-        Ok(())
+    /// Buffers a message, and waits for room if necessary. The next call that waits writes it to
+    /// the socket.
+    fn publish(&mut self, channel: ChannelId, mut publication: Publication) -> Result<()> {
+        let deadline: Instant = Instant::now() + PUBLISH_TIMEOUT;
+        loop {
+            // With several publishes in flight, pass an id for `()`. It comes back with the outcome.
+            let Err(error) = self.connection.channel(channel)?.publish(publication, ()) else {
+                return Ok(());
+            };
+            if !error.reason.is_temporary() || Instant::now() >= deadline {
+                return Err(error.into());
+            }
+            publication = *error.publication;
+            // A write makes room in the buffer. Any other obstacle ends with a frame of the broker.
+            if self
+                .connection
+                .poll_transmit(Instant::now(), &mut self.output)
+            {
+                self.write()?;
+            } else {
+                self.read(deadline)?;
+            }
+        }
     }
 
     fn close(mut self) -> Result<()> {

@@ -24,6 +24,8 @@
 //! let options = ConnectOptions::try_from(url)?;
 //! assert!(!options.uses_tls(), "this owner has no TLS");
 //! let mut socket = TcpStream::connect(&options.addresses_or_default()[0])?;
+//! // Otherwise a frame that follows an ack can wait 40 ms for the broker's TCP acknowledgement.
+//! socket.set_nodelay(true)?;
 //! socket.set_write_timeout(Some(Duration::from_secs(30)))?;
 //! let mut authenticator = Authenticator::new(&options);
 //! // The next connection of this process needs another number, also after a reconnect.
@@ -100,6 +102,10 @@
 //! | the transport has ended or failed | [`handle_transport_end`](Connection::handle_transport_end), with [`bytes_written`](Connection::bytes_written) |
 //! | the time from [`poll_timeout`](Connection::poll_timeout) has come | [`handle_timeout`](Connection::handle_timeout) |
 //! | after any other call | [`poll_event`](Connection::poll_event), until it returns `None` |
+//!
+//! On a non-blocking transport, [`Batch::write_to`] fails with `WouldBlock`. Repeat the write loop when the socket is
+//! writable. A publish fails at once if there is no room for it, as when the outgoing buffer is full. If its reason
+//! [is temporary](crate::error::NotSent::is_temporary), publish again after the next write, input or timeout.
 //!
 //! An owner that reads while it cannot write also stops reading while
 //! [`has_too_many_replies`](Connection::has_too_many_replies) is true. The loop has to keep running while the program

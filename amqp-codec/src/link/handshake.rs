@@ -15,6 +15,7 @@
 //! const HEADER: [u8; 8] = ProtocolHeader::AMQP_0_9_1.to_bytes();
 //!
 //! fn connect(socket: &mut TcpStream) -> Result<Negotiated> {
+//!     socket.set_nodelay(true)?;
 //!     socket.write_all(&HEADER)?;
 //!     let mut handshake = ClientHandshake::new().virtual_host("shop");
 //!     loop {
@@ -29,6 +30,7 @@
 //! }
 //!
 //! fn accept(socket: &mut TcpStream) -> Result<Negotiated> {
+//!     socket.set_nodelay(true)?;
 //!     read_header(socket)?;
 //!     let mut handshake = ServerHandshake::new();
 //!     loop {

@@ -22,6 +22,8 @@
 //!     let config = Arc::new(Config::new(&[Feature::Transactions]));
 //!     let (mut connection, mut input) = Connection::accept(config, Instant::now());
 //!     let (mut batch, mut bytes) = (Batch::new(), [0; 16_384]);
+//!     // Otherwise a small frame can wait 40 ms for the client's TCP acknowledgement.
+//!     socket.set_nodelay(true)?;
 //!     // With timers, wait until `connection.deadline()` instead.
 //!     socket.set_read_timeout(Some(Duration::from_millis(250)))?;
 //!     socket.set_write_timeout(Some(Duration::from_secs(30)))?;

@@ -38,6 +38,7 @@ pub(crate) async fn listen(listener: TcpListener) -> io::Result<()> {
     let broker: Arc<Mutex<Broker>> = Arc::default();
     loop {
         let (socket, _) = listener.accept().await?;
+        let _ = socket.set_nodelay(true);
         tokio::spawn(serve(socket, Arc::clone(&broker)));
     }
 }

@@ -120,6 +120,26 @@ async fn blocking_client_on_v4_3() {
     assert!(left.is_empty());
 }
 
+/// Without it, a frame that follows an ack waits 40 ms. No test may assert that time.
+#[test]
+fn each_loop_to_copy_sets_tcp_nodelay() {
+    for file in [
+        "amqp-client/examples/blocking.rs",
+        "amqp-client/guide/protocol.md",
+        "amqp-client/guide/without_tokio.md",
+        "amqp-client/src/proto/mod.rs",
+        "amqp-codec/examples/proxy.rs",
+        "amqp-codec/src/link/handshake.rs",
+        "amqp-codec/src/server/mod.rs",
+        "examples/durable-broker/src/client.rs",
+        "tests/broker/examples/small.rs",
+    ] {
+        let path = format!("{}/../{file}", env!("CARGO_MANIFEST_DIR"));
+        let text = std::fs::read_to_string(path).unwrap();
+        assert!(text.contains(".set_nodelay(true)"), "{file}");
+    }
+}
+
 #[test]
 fn in_memory() {
     tutorials(None);
