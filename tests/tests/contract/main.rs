@@ -44,6 +44,14 @@ const CASES: &[(&str, Case)] = cases! {
     requests: reply, failure, no_server;
 };
 
+/// The runtime of a case.
+#[derive(Clone, Copy)]
+enum Threads {
+    One,
+    /// Only for a real broker, because virtual time needs one thread.
+    Two,
+}
+
 const LAVINMQ_LACKS: &[&str] = &["transactions::direct_reply"];
 
 const ROBUSTMQ_LACKS: &[&str] = &[
@@ -83,7 +91,7 @@ fn on_url(url: &str) -> Vec<Trial> {
     let options = ConnectOptions::try_from(url).unwrap_or_else(|error| panic!("AMQP_URL: {error}"));
     let trial = |&(name, case): &(&str, Case)| {
         let target = Target::Url(Box::new(options.clone()));
-        Trial::ignorable_test(name, move || match run(target, case) {
+        Trial::ignorable_test(name, move || match run(target, Threads::One, case) {
             Ok(()) => Ok(Completion::Completed),
             Err(Lacks(reason)) => Ok(Completion::ignored_with(reason)),
         })
@@ -102,15 +110,20 @@ fn on_known_targets() -> Vec<Trial> {
         ("unrecognized", hidden, UNRECOGNIZED_LACKS),
         ("v4_3", Target::RabbitMq, &[]),
     ];
+    let on_one_thread = targets.map(|target| (target, Threads::One));
+    let on_two_threads = (
+        ("v4_3_two_threads", Target::RabbitMq, &[][..]),
+        Threads::Two,
+    );
     let mut trials = Vec::new();
-    for (prefix, target, lacks) in targets {
+    for ((prefix, target, lacks), threads) in on_one_thread.into_iter().chain([on_two_threads]) {
         for &(name, case) in CASES {
             // RabbitMQ offers a refused dead letter again only after three minutes.
             if matches!(target, Target::RabbitMq) && name == "workers::full_queue" {
                 continue;
             }
             let target = target.clone();
-            let test = move || match (run(target, case), lacks.contains(&name)) {
+            let test = move || match (run(target, threads, case), lacks.contains(&name)) {
                 (Ok(()), false) | (Err(_), true) => Ok(()),
                 (Ok(()), true) => Err("it holds, but is listed as lacking".into()),
                 (Err(Lacks(reason)), false) => Err(format!("it must hold, but {reason}").into()),
@@ -122,8 +135,12 @@ fn on_known_targets() -> Vec<Trial> {
 }
 
 /// Runs a case on a runtime of its own. Time is virtual for the broker in memory.
-fn run(target: Target, case: Case) -> Verdict {
-    let mut runtime = tokio::runtime::Builder::new_current_thread();
+fn run(target: Target, threads: Threads, case: Case) -> Verdict {
+    let mut runtime = match threads {
+        Threads::One => tokio::runtime::Builder::new_current_thread(),
+        Threads::Two => tokio::runtime::Builder::new_multi_thread(),
+    };
+    let runtime = runtime.worker_threads(2);
     let runtime = runtime.start_paused(matches!(target, Target::Memory(..)));
     runtime.enable_all().build().unwrap().block_on(async {
         let stage = Stage::new(target).await;
