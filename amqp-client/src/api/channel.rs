@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_codec::{confirm, tx};
-use parking_lot::Mutex;
 
 use super::confirm::Confirm;
+use super::reported::Reported;
 use crate::config::{ConfirmOptions, DEFAULT_WAIT};
-use crate::counts::Counts;
 use crate::driver::{ChannelCore, PublishSpan, View};
 use crate::error::Error;
 use crate::proto::PublishSeq;
@@ -30,7 +29,7 @@ use crate::proto::PublishSeq;
 /// code and text (see [`Error::closed`]).
 ///
 /// Calls and publishes reach the broker in the order in which their futures are first polled, so
-/// `join!(declare, bind, publish)` works. Only a publish that has to [wait for room](Self::publish)
+/// `join!(declare, bind, publish)` works. Only a publish that has to [wait](Self::publish)
 /// loses its place.
 ///
 /// The client returns a [`UsageError`](crate::error::UsageError) for requests that every broker would refuse: names
@@ -74,15 +73,15 @@ pub struct Confirms {
     /// The longest time that a publish waits to be sent.
     wait: Duration,
     /// The outcome counts that [`wait_for_confirms`](Channel::wait_for_confirms) has already returned.
-    pub(super) reported: Mutex<Counts>,
+    pub(super) reported: Reported,
 }
 
-/// The clone's `wait_for_confirms` skips the outcomes that the original has already reported.
+/// The clone's `wait_for_confirms` skips the outcomes that any handle has already reported.
 impl Clone for Confirms {
     fn clone(&self) -> Self {
         Confirms {
             wait: self.wait,
-            reported: Mutex::new(*self.reported.lock()),
+            reported: self.reported.for_clone(),
         }
     }
 }
@@ -122,6 +121,9 @@ pub(super) mod sealed {
             DEFAULT_WAIT
         }
 
+        /// Called before each attempt to publish through this handle.
+        fn note_publish(&self) {}
+
         fn sent(
             core: &Arc<ChannelCore>,
             published: Option<PublishSeq>,
@@ -142,6 +144,11 @@ pub(super) mod sealed {
     impl Mode for Confirms {
         fn wait(&self) -> Duration {
             self.wait
+        }
+
+        #[inline]
+        fn note_publish(&self) {
+            self.reported.note_publish();
         }
 
         #[inline]
@@ -202,7 +209,7 @@ impl Channel {
             core: self.core,
             mode: Confirms {
                 wait,
-                reported: Mutex::default(),
+                reported: Reported::default(),
             },
         })
     }

@@ -12,6 +12,7 @@ mod events;
 mod methods;
 mod no_wait;
 mod publish;
+mod reported;
 mod returns;
 mod settling;
 mod tx;

@@ -19,7 +19,8 @@ impl<M: Mode> Channel<M> {
     /// Waits while too many publishes are unconfirmed, while the outgoing buffer is full, or while the broker has
     /// blocked the connection. The wait is limited to 30 seconds, unless
     /// [`ConfirmOptions::wait`](crate::ConfirmOptions::wait) sets another limit. Waiting tasks are woken in the order
-    /// of their calls, but a new publish may overtake them.
+    /// of their calls, but a new publish may overtake them. A publish also lets the runtime run first if the program
+    /// has kept the thread busy for a quarter of the heartbeat interval.
     ///
     /// When the call succeeds, the message is in the outgoing buffer. The message may be lost if the program exits
     /// before [`flush`](Self::flush) or [`Connection::close`](super::Connection::close) returns.
@@ -114,6 +115,7 @@ impl<M: Mode> Channel<M> {
         if let Some(SlowPath::Refused(reason)) = slow_path.map(|slow_path| *slow_path) {
             return Err(PublishError::new(reason, unsent.take()));
         }
+        self.mode.note_publish();
         let span: PublishSpan = PublishSpan::begin(self.core.id().number, &mut unsent);
         match self.core.publish(&mut unsent) {
             Ok(published) => Ok(M::sent(&self.core, published, span)),
@@ -153,6 +155,9 @@ impl<M: Mode> Future for Publish<'_, M> {
             return this.poll_slow_path(cx);
         }
         let core = &this.channel.core;
+        // This comes first, because a future that is dropped while it is pending must send nothing.
+        std::task::ready!(core.poll_heartbeat_slice(cx));
+        this.channel.mode.note_publish();
         let span = PublishSpan::begin(core.id().number, &mut this.unsent);
         match core.publish(&mut this.unsent) {
             Ok(published) => Poll::Ready(Ok(M::sent(core, published, span))),

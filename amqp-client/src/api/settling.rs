@@ -3,13 +3,20 @@
 use std::time::Duration;
 
 use super::ConfirmChannel;
+use crate::counts::Counts;
 use crate::error::{Error, NotAcked, Operation};
 use crate::proto::{ConfirmStatus, PublishSeq};
 
 impl ConfirmChannel {
     /// Waits until all earlier publishes on the channel have their outcomes. Returns the number of acks since the last
-    /// call on this handle, or since the handle was created. Publishes through other handles of the channel are
-    /// included.
+    /// call on this handle. Publishes through other handles of the channel are included.
+    ///
+    /// A new clone skips the outcomes that any handle has reported, but not those of the publishes
+    /// that its original has made since it was last cloned or waited on.
+    ///
+    /// If tasks share a handle, all calls that overlap report a failure, but a call that begins
+    /// after them does not. So `Ok` does not prove that the caller's own messages were acked. Give
+    /// each task a clone, or await the [`Confirm`](super::Confirm) of each publish.
     ///
     /// Each [`Confirm`](super::Confirm) still yields its own outcome after this call.
     ///
@@ -21,6 +28,7 @@ impl ConfirmChannel {
     /// # Cancel safety
     /// This method is cancel safe. If the future is dropped, the next call reports the outcomes instead.
     pub async fn wait_for_confirms(&self, deadline: Duration) -> Result<u64, Error> {
+        let reported_before: Counts = self.mode.reported.by_handle();
         let last = PublishSeq(self.status().last);
         if tokio::time::timeout(deadline, self.core.settled(last))
             .await
@@ -28,15 +36,13 @@ impl ConfirmChannel {
         {
             return Err(self.core.shared().timed_out(Operation::Confirms, deadline));
         }
-        let mut reported = self.mode.reported.lock();
-        // The counts are read under the lock. Otherwise a concurrent call could store newer counts in `reported` first,
-        // and this call would overwrite them with older counts.
-        let counts = self.status().counts;
-        let new = counts.since(&reported);
-        *reported = counts;
-        match new.all_acked() {
+        let counts: Counts = self.status().counts;
+        let new: Counts = self.mode.reported.report(counts);
+        // An ack counts for one call. A failure counts for each call that was waiting.
+        let since_start: Counts = counts.since(&reported_before);
+        match since_start.all_acked() {
             true => Ok(new.acked),
-            false => Err(NotAcked(new).into()),
+            false => Err(NotAcked(since_start).into()),
         }
     }
 

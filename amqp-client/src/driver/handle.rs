@@ -13,6 +13,7 @@ use super::call::Call;
 use super::event::Event;
 use super::state::{OutcomeWaker, Shared, State};
 use super::trace::channel_span;
+use super::yielding::poll_heartbeat_slice;
 use crate::config::Deadlines;
 use crate::error::{Closed, Error, NotSent, UsageError};
 use crate::message::Unsent;
@@ -189,6 +190,15 @@ impl ChannelCore {
 
     pub(crate) fn deadlines(&self) -> &Deadlines {
         &self.connection.deadlines
+    }
+
+    /// Yields if this thread has been held for so long that the heartbeats are at risk.
+    #[inline]
+    pub(crate) fn poll_heartbeat_slice(&self, cx: &Context<'_>) -> Poll<()> {
+        poll_heartbeat_slice(cx, || {
+            let tune: Option<TuneOk> = self.connection.negotiated();
+            tune.map_or(0, |tune| tune.heartbeat)
+        })
     }
 
     /// Performs an operation on the channel.

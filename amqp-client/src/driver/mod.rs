@@ -23,6 +23,7 @@ mod task;
 #[cfg_attr(not(feature = "rustls"), path = "no_tls.rs")]
 mod tls;
 pub(crate) mod trace;
+mod yielding;
 
 pub(crate) use call::{Call, close_result};
 pub(crate) use connect::{connect, open_over};
@@ -31,3 +32,4 @@ pub(crate) use handle::{ChannelCore, ConnectionCore, View, Watcher};
 pub use state::Overflow;
 pub(crate) use state::{Bounds, ConsumerEnd, DeliveryBatch, Unread};
 pub(crate) use trace::{PublishSpan, process_span};
+pub(crate) use yielding::poll_time_slice;

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "its panics are the tests' failures")]
 
 pub mod broker;
+pub mod busy_thread;
 pub mod client;
 pub mod handshake;
 pub mod live;

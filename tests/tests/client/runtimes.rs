@@ -1,12 +1,15 @@
-//! A client that is shared between runtimes, as the tests of a program do with a client in a `static`.
+//! A client that is shared between runtimes, as the tests of a program do with a client in a `static`, and a
+//! program that keeps the only thread of its runtime busy.
 
 use std::convert::Infallible;
 use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_broker::Broker;
 use amqp_client::client::{Client, FailureReason, NotSentReason, RequestFailure, Subscription};
-use amqp_client::{Consume, QueueDeclare, Topology};
+use amqp_client::{ConnectOptions, Connection, Consume, QueueDeclare, Topology};
+use amqp_test_support::busy_thread::{MESSAGES, assert_runtime_runs, work};
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use tokio::runtime::{Builder, Runtime};
 
@@ -200,4 +203,67 @@ async fn a_thread_without_a_runtime_cancels_a_subscription() {
     until("the cancel", || work.consumers() + work.unacked() == 0).await;
     assert_eq!(work.ready(), 0);
     assert!(client.health().is_ready());
+}
+
+/// A client with a heartbeat of 2 s, and a queue `work` with [`MESSAGES`] messages.
+async fn with_backlog() -> (Arc<Broker>, Client) {
+    let broker = Arc::new(Broker::start().await.unwrap());
+    assert!(broker.queue("work").declare());
+    let server = broker.clone();
+    let options = quick(ConnectOptions::new().heartbeat(2)).open_with(move |options| {
+        let (near, far) = tokio::io::duplex(1 << 16);
+        server.serve(far);
+        Connection::open_over(near, options)
+    });
+    let client = connect(options).await;
+    for _ in 0..MESSAGES {
+        let publisher = client.publisher();
+        publisher.publish_again(publication()).await.unwrap();
+    }
+    (broker, client)
+}
+
+#[tokio::test(start_paused = true)]
+async fn subscriptions_let_the_runtime_run_between_slow_messages() {
+    let (broker, client) = with_backlog().await;
+    let mut subscription = client.consume_tx(Consume::new("work")).await.unwrap();
+    let mut held = Vec::new();
+    assert_runtime_runs(async || held.push(subscription.next().await.unwrap())).await;
+    drop((subscription, held));
+    let mut subscription = consume(&client, "work").await;
+    assert_runtime_runs(async || _ = subscription.next().await.unwrap().ack()).await;
+    assert!(broker.queue("work").unacked() < 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn publishers_let_the_runtime_run_between_slow_messages() {
+    let (_broker, client) = with_backlog().await;
+    let (unconfirmed, mut transaction) = (client.fire_and_forget(), client.transaction());
+    let tea = || message("tea");
+    assert_runtime_runs(async || unconfirmed.publish("", "work", tea()).await.unwrap()).await;
+    assert_runtime_runs(async || transaction.publish("", "work", tea()).await.unwrap()).await;
+    let mut sink = client.publisher().sink(MESSAGES);
+    assert_runtime_runs(async || sink.feed(publication()).await.unwrap()).await;
+    sink.close().await.unwrap();
+    assert_runtime_runs(async || _ = sink.next().await.unwrap().unwrap()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_sends_its_acks_between_handlers_that_block() {
+    let (broker, client) = with_backlog().await;
+    let (report, mut reports) = tokio::sync::mpsc::unbounded_channel();
+    let handle = move |_| {
+        work();
+        report.send(broker.queue("work").unacked()).unwrap();
+        async { Ok::<_, Infallible>(()) }
+    };
+    let mut unacked = Vec::new();
+    let stop = async {
+        while unacked.len() < MESSAGES {
+            unacked.push(reports.recv().await.unwrap());
+        }
+    };
+    let worker = client.worker("work").concurrency(100);
+    worker.run(handle, stop).await.unwrap();
+    assert!(unacked[MESSAGES / 2] < MESSAGES * 3 / 4, "{unacked:?}");
 }

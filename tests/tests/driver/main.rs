@@ -4,6 +4,7 @@
 
 mod broker;
 mod busy;
+mod busy_thread;
 mod cancel;
 mod closing;
 mod concurrent;

@@ -99,6 +99,57 @@ async fn each_handle_counts_for_itself() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn waits_that_overlap_on_one_handle_each_report_a_failure() {
+    let (mut peer, _connection, channel, on) = confirming().await;
+    let _confirms = publish_all(&mut peer, &channel, &["1", "2"]).await;
+    let wait = || channel.wait_for_confirms(MINUTE);
+    let (first, second, ()) = tokio::join!(wait(), wait(), peer.send_nack(on, 2, true));
+    for result in [first, second] {
+        assert_eq!(result.unwrap_err().not_acked().unwrap().nacked, 2);
+    }
+    assert_eq!(wait().await.unwrap(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_clone_skips_the_failures_that_were_reported() {
+    for original_publishes in [false, true] {
+        let (mut peer, _connection, channel, on) = confirming().await;
+        let mut results = Vec::new();
+        for tag in 1..=5 {
+            let early = (!original_publishes).then(|| channel.clone());
+            let _confirms =
+                publish_all(&mut peer, early.as_ref().unwrap_or(&channel), &["x"]).await;
+            match tag {
+                2 => peer.send_nack(on, tag, false).await,
+                _ => peer.send_ack(on, tag, false).await,
+            }
+            let clone = early.unwrap_or_else(|| channel.clone());
+            results.push(clone.wait_for_confirms(MINUTE).await.ok());
+        }
+        assert_eq!(results, [Some(1), None, Some(1), Some(1), Some(1)]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_clone_reports_the_failed_publish_of_its_original() {
+    for another_has_waited in [false, true] {
+        let (mut peer, _connection, channel, on) = confirming().await;
+        let another = channel.clone();
+        let _confirms = publish_all(&mut peer, &channel, &["1"]).await;
+        peer.send_nack(on, 1, false).await;
+        settle().await;
+        if another_has_waited {
+            another.wait_for_confirms(MINUTE).await.unwrap_err();
+        }
+        let clone = channel.clone();
+        for handle in [&clone.clone(), &clone, &channel] {
+            let error = handle.wait_for_confirms(MINUTE).await.unwrap_err();
+            assert_eq!(error.not_acked().unwrap().nacked, 1);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn wait_ends_with_the_channel_and_tells_what_is_unknown() {
     let (mut peer, _connection, channel, on) = confirming().await;
     let _confirms = publish_all(&mut peer, &channel, &["1", "2", "3"]).await;
