@@ -148,7 +148,8 @@ impl<M: Mode> Future for Publish<'_, M> {
 
     /// # Panics
     /// If polled again after it has completed.
-    #[inline]
+    // Without `always`, this method is not inlined, which costs each publish a call.
+    #[inline(always)]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
         if this.slow_path.is_some() {

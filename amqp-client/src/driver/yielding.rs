@@ -36,6 +36,11 @@ thread_local! {
     static THREAD: RefCell<Thread> = RefCell::new(Thread::new());
 }
 
+pub(super) trait HasHeartbeat {
+    /// The interval in seconds, or 0 without heartbeats.
+    fn heartbeat(&self) -> u16;
+}
+
 /// Call this before a stream takes its next item.
 #[inline]
 pub(crate) fn poll_time_slice(cx: &Context<'_>) -> Poll<()> {
@@ -46,16 +51,16 @@ pub(crate) fn poll_time_slice(cx: &Context<'_>) -> Poll<()> {
 }
 
 /// Like [`poll_time_slice`], but yields only when heartbeats are at risk. This is for calls that
-/// others could overtake while they are pending. `heartbeat` returns the interval in seconds.
-#[inline]
-pub(crate) fn poll_heartbeat_slice(cx: &Context<'_>, heartbeat: impl Fn() -> u16) -> Poll<()> {
+/// others could overtake while they are pending.
+#[inline(always)]
+pub(super) fn poll_heartbeat_slice(cx: &Context<'_>, connection: &impl HasHeartbeat) -> Poll<()> {
     match goes_unchecked() {
         true => Poll::Ready(()),
-        false => check(cx.waker(), Limit::Heartbeat(&heartbeat)),
+        false => check(cx.waker(), Limit::Heartbeat(connection)),
     }
 }
 
-#[inline]
+#[inline(always)]
 fn goes_unchecked() -> bool {
     let (left, is_due) = UNCHECKED.get().overflowing_sub(1);
     // If a check is due, it sets the count.
@@ -66,12 +71,11 @@ fn goes_unchecked() -> bool {
 #[derive(Clone, Copy)]
 enum Limit<'a> {
     TimeSlice,
-    Heartbeat(&'a dyn Fn() -> u16),
+    Heartbeat(&'a dyn HasHeartbeat),
 }
 
 #[cold]
 fn check(waker: &Waker, limit: Limit<'_>) -> Poll<()> {
-    UNCHECKED.set(0);
     // The state is gone if the thread is ending.
     let must_yield = THREAD.try_with(|thread| thread.borrow_mut().must_yield(waker, limit));
     if must_yield != Ok(true) {
@@ -90,7 +94,7 @@ impl Wake for Probe {
 
 struct Thread {
     probe: Arc<Probe>,
-    slice_began: Instant,
+    slice_ends: Instant,
     last_check: Instant,
     /// How many checks in a row have come within a time slice of the one before.
     quick_checks: u8,
@@ -108,7 +112,7 @@ impl Thread {
         let now: Instant = Instant::now();
         Thread {
             probe: Arc::new(Probe),
-            slice_began: now,
+            slice_ends: now + TIME_SLICE,
             last_check: now,
             quick_checks: 0,
             polls: 0,
@@ -118,27 +122,41 @@ impl Thread {
     }
 
     fn must_yield(&mut self, waker: &Waker, limit: Limit<'_>) -> bool {
-        let (now, task): (Instant, usize) = (Instant::now(), waker.data().addr());
-        self.count_check(now);
-        let is_over: bool = now - self.slice_began >= TIME_SLICE;
+        let now: Instant = Instant::now();
+        let is_over: bool = now >= self.slice_ends;
+        // Only comparisons are cheap, so the subtraction is left for the end of a slice.
+        self.quick_checks = match is_over && now - self.last_check >= TIME_SLICE {
+            true => 0,
+            false => self.quick_checks.saturating_add(1),
+        };
+        self.last_check = now;
+        UNCHECKED.set(self.quick_checks / CHECKS_PER_STEP);
         // A probe costs the runtime a system call, so quick calls send only one for each slice.
-        let wants_probe: bool = is_over || self.quick_checks < CHECKS_PER_STEP;
-        if wants_probe && Arc::strong_count(&self.probe) == 1 {
+        (is_over || self.quick_checks < CHECKS_PER_STEP) && self.is_held(now, waker, limit)
+    }
+
+    /// Begins a new slice if the probe is back. Otherwise returns whether the caller must wait for it.
+    #[inline(never)]
+    fn is_held(&mut self, now: Instant, waker: &Waker, limit: Limit<'_>) -> bool {
+        let task: usize = waker.data().addr();
+        if Arc::strong_count(&self.probe) == 1 {
             self.send_probe();
             self.begin_slice(now);
         }
         if let Some(index) = self.released.iter().position(|released| *released == task) {
             self.released.swap_remove(index);
-            self.slice_began = now;
+            self.slice_ends = now + TIME_SLICE;
         }
-        let held: Duration = now - self.slice_began;
         // A waker without data wakes nobody. Its caller, such as `now_or_never`, would take
         // `Pending` to mean that there is nothing.
-        if held < TIME_SLICE || task == 0 {
+        if now < self.slice_ends || task == 0 {
             return false;
         }
+        let held: Duration = now - self.slice_ends + TIME_SLICE;
         match limit {
-            Limit::Heartbeat(heartbeat) if held < quarter_of(heartbeat()) => return false,
+            Limit::Heartbeat(connection) if held < quarter_of(connection.heartbeat()) => {
+                return false;
+            }
             Limit::TimeSlice if !self.waiting.contains(&task) => self.waiting.push(task),
             Limit::Heartbeat(_) | Limit::TimeSlice => {}
         }
@@ -151,22 +169,13 @@ impl Thread {
         true
     }
 
-    fn count_check(&mut self, now: Instant) {
-        self.quick_checks = match now - self.last_check < TIME_SLICE {
-            true => self.quick_checks.saturating_add(1),
-            false => 0,
-        };
-        self.last_check = now;
-        UNCHECKED.set(self.quick_checks / CHECKS_PER_STEP);
-    }
-
     fn send_probe(&self) {
         let probe: Waker = Waker::from(self.probe.clone());
         let _ = pin!(tokio::task::yield_now()).poll(&mut Context::from_waker(&probe));
     }
 
     fn begin_slice(&mut self, now: Instant) {
-        self.slice_began = now;
+        self.slice_ends = now + TIME_SLICE;
         self.polls = 0;
         self.released = std::mem::take(&mut self.waiting);
     }

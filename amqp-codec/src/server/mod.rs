@@ -136,6 +136,7 @@
 //! may put the connection behind a lock and read from the socket without it:
 //!
 //! ```text
+//! socket.set_nodelay(true)?;
 //! let (connection, mut input) = Connection::accept_with_id(config, id, now);
 //! loop {
 //!     while let Some(event) = connection.poll(&mut input, now) { ... }
