@@ -25,8 +25,9 @@ const TIME_SLICE: Duration = Duration::from_millis(100);
 /// Stands in for the interval of a connection without heartbeats.
 const DEFAULT_HEARTBEAT: Duration = Duration::from_secs(60);
 /// The clock costs a tenth of a publish. So after each run of this many quick checks, one more call
-/// goes unchecked, up to 15.
-const CHECKS_PER_STEP: u8 = 16;
+/// goes unchecked, up to `MAX_UNCHECKED`.
+const CHECKS_PER_STEP: u8 = 4;
+const MAX_UNCHECKED: u8 = 15;
 /// After this many polls the probe is taken to be out of reach. tokio needs 61 by default.
 const MAX_POLLS: u16 = 1024;
 
@@ -130,7 +131,7 @@ impl Thread {
             false => self.quick_checks.saturating_add(1),
         };
         self.last_check = now;
-        UNCHECKED.set(self.quick_checks / CHECKS_PER_STEP);
+        UNCHECKED.set((self.quick_checks / CHECKS_PER_STEP).min(MAX_UNCHECKED));
         // A probe costs the runtime a system call, so quick calls send only one for each slice.
         (is_over || self.quick_checks < CHECKS_PER_STEP) && self.is_held(now, waker, limit)
     }
