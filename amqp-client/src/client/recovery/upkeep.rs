@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::disk_probe::watch_disk;
 use crate::client::broker_errors::{ErrorClass, missed_exchanges};
@@ -17,8 +17,8 @@ use crate::client::session::pool::Pool;
 use crate::client::topology::key::Key;
 use crate::config::ConnectOptions;
 use crate::driver::Event;
-use crate::error::Closed;
 use crate::error::reason::{Denial, Reason};
+use crate::error::{Closed, ErrorKind};
 
 /// How often unused channels and connections are closed. What is used now and then stays open.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -148,14 +148,20 @@ pub(super) async fn keep_second(
     connect: &ConnectOptions,
 ) -> Infallible {
     let mut backoff = parts.connections.options.connect_backoff();
+    let mut was_lost: bool = false;
     loop {
         if !parts.connections.options.publishes_separately() {
             session.second.wanted().await;
         }
         let delay = backoff.next();
         if let Some((pool, expires)) = open(parts, session, &session.second, connect, delay).await {
+            if was_lost {
+                wait_for_main(parts, &session.main).await;
+            }
+            session.second.set(SideState::Open(pool.clone()));
             let began = Instant::now();
             tend(parts, session, &pool, expires).await;
+            was_lost = true;
             if parts.connections.options.publishes_separately() {
                 let closed: Arc<Closed> = pool.connection.closed().await;
                 parts.connections.note_end(&pool, &closed);
@@ -164,6 +170,26 @@ pub(super) async fn keep_second(
             sleep(backoff.next()).await;
         }
         session.second.set(SideState::Unused);
+    }
+}
+
+/// Waits until the main connection answers, and for ever if it ends.
+///
+/// Whatever has ended the second connection may have ended the main one unnoticed. The broker may
+/// then lack our bindings, and would confirm messages that miss their queues.
+async fn wait_for_main(parts: &Parts, main: &Pool) {
+    while let Err(error) = main.channel().await {
+        if !main.connection.is_open() {
+            return std::future::pending().await;
+        }
+        // The handler that would end a stall may wait for a confirm. Only a silence, as in an
+        // alarm, ends by itself or with the heartbeat.
+        let feeds = parts.consume.subscriptions.all();
+        if error.kind() != ErrorKind::Timeout || feeds.iter().any(|feed| feed.has_full_buffer()) {
+            // A stalled connection reads nothing, so it takes another write to notice the reset
+            // that the question may have drawn.
+            return drop(timeout(Duration::ZERO, main.channel()).await);
+        }
     }
 }
 
@@ -181,6 +207,7 @@ pub(super) async fn keep_spare(
         if let Some((pool, expires)) =
             open(parts, session, &session.spare, connect, backoff.next()).await
         {
+            session.spare.set(SideState::Open(pool.clone()));
             let unused = async {
                 sleep(IDLE_CHECK_INTERVAL).await;
                 while pool.is_in_use() {
@@ -216,11 +243,7 @@ async fn open(
         connections.set_last_failure(attempt.as_ref().err().cloned());
     }
     match attempt {
-        Ok(link) => {
-            let pool = connections.new_pool(link.connection);
-            side.set(SideState::Open(pool.clone()));
-            Some((pool, link.expires))
-        }
+        Ok(link) => Some((connections.new_pool(link.connection), link.expires)),
         Err(error) => {
             side.set(SideState::Failed);
             options.report(ClientEvent::AttemptFailed { error, retry_in });

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use amqp_client::Message;
 use amqp_client::client::{Delivery, NotReady};
 use amqp_client::codec::{MethodId, ReplyCode};
+use amqp_client::{ConnectOptions, Consume, Message, Overflow};
 use amqp_tests::Version;
+use amqp_tests::proxy::Ending;
 
 use super::*;
 
@@ -142,4 +143,80 @@ async fn separate_connections_are_not_given_up_silently() {
         .publish("", "work", message("tea"))
         .await
         .unwrap();
+}
+
+fn bound_to_events(queue: &str) -> Topology {
+    let binding = Binding::queue(queue).to("events");
+    durable(queue).exchange(fanout("events")).binding(binding)
+}
+
+#[tokio::test]
+async fn a_new_second_connection_is_not_used_while_the_main_one_is_silent() {
+    let (old, new) = (restartable().await, restartable().await);
+    let proxy = Proxy::start(old.address()).await;
+    let client = connect(options(proxy.address()).separate_connections()).await;
+    client.declare(bound_to_events("ours")).await.unwrap();
+    let other = connect(options(new.address())).await;
+    other.declare(bound_to_events("theirs")).await.unwrap();
+
+    // The host vanishes, and only the second connection learns of it.
+    let (main, second) = (proxy.link(0).await, proxy.link(1).await);
+    main.to_server().hold();
+    main.to_client().hold();
+    proxy.set_target(new.address());
+    second.cut(Ending::Reset);
+    until("its successor", || new.clients().len() == 2).await;
+    let hasty = client.publisher().deadline(Duration::from_millis(500));
+    let published = hasty.publish("events", "", message("tea")).await;
+    assert!(published.is_err(), "confirmed without our binding");
+    assert!(!client.health().is_ready());
+
+    main.cut(Ending::Reset);
+    let publisher = client.publisher();
+    let published = publisher.publish("events", "", message("milk")).await;
+    published.unwrap();
+    for queue in ["ours", "theirs"] {
+        assert_eq!(new.queue(queue).ready(), 1, "{queue}");
+    }
+}
+
+#[tokio::test]
+async fn only_a_lost_second_connection_costs_a_question_and_no_obstacle_lasts() {
+    for obstacle in ["none", "stall", "alarm"] {
+        let broker = restartable().await;
+        broker.queue("work").declare();
+        broker.queue("out").declare();
+        let proxy = Proxy::start(broker.address()).await;
+        let direct = ConnectOptions::try_from(proxy.uri("/")).unwrap();
+        let direct = direct.rpc_deadline(Duration::from_secs(3));
+        let client = connect(quick(direct).separate_connections()).await;
+        let publisher = client.publisher().deadline(Duration::from_secs(60));
+        publisher.publish("", "out", message("tea")).await.unwrap();
+        assert_eq!(proxy.count(MethodId::CHANNEL_OPEN), 1);
+
+        let unread = Consume::new("work").no_ack();
+        let unread = unread.budget(1000, Overflow::StallConnection);
+        let _subscription = client.consume(unread).await.unwrap();
+        if obstacle == "stall" {
+            (0..100).for_each(|_| assert!(broker.queue("work").put(vec![0; 10_000])));
+            until("the stall", || {
+                matches!(client.health().not_ready(), [NotReady::BufferFull(_)])
+            })
+            .await;
+        } else if obstacle == "alarm" {
+            broker.block("low on memory");
+            proxy.link(0).await.to_server().hold();
+        }
+        proxy.link(1).await.cut(Ending::Reset);
+        until("its successor", || proxy.links().len() == 3).await;
+        if obstacle == "alarm" {
+            // This outlasts the first question.
+            let hasty = client.publisher().deadline(Duration::from_secs(4));
+            hasty.publish("", "out", message("tea")).await.unwrap_err();
+            broker.unblock();
+            proxy.link(0).await.to_server().release();
+        }
+        publisher.publish("", "out", message("milk")).await.unwrap();
+        assert_eq!(client.metrics().reconnects, 0, "{obstacle}");
+    }
 }
