@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_client::Message;
-use amqp_client::client::FailureReason;
+use amqp_client::client::{FailureReason, Health, NotReady};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
 use super::declaring::scratch;
 use super::expiring;
-use super::ledger::Told;
+use super::incident::Span;
+use super::ledger::{REACTION, Told};
 use super::plan::{Kind, REQUESTS, Role, Stay};
 use super::publishing::request;
 use super::user::User;
@@ -35,6 +36,7 @@ pub(super) async fn recovers(user: &mut User) {
     let (stage, client) = (user.stage.clone(), user.client.clone());
     eventually(user, || {
         let health = client.health();
+        fill_replaced_streams(user, &health);
         let lacks = |number: &usize| {
             let (queue, readers) = (user.at_broker(*number), stage.plan.lasting_readers(*number));
             // A second consumer waits for the first message of a stream, which tells whether it is a new one.
@@ -97,6 +99,22 @@ pub(super) async fn recovers(user: &mut User) {
     }
 }
 
+/// Lets a new stream grow to the offset at which a reader waits. The reader must then get all of it.
+fn fill_replaced_streams(user: &User, health: &Health) {
+    let stage = &user.stage;
+    for (number, queue) in stage.plan.queues.iter().enumerate() {
+        let is_named =
+            |cause: &NotReady| matches!(cause, NotReady::Consumer(name) if *name == *queue.name);
+        if queue.kind == Kind::Stream
+            && user.at_broker(number).consumers() > 0
+            && health.not_ready().iter().any(is_named)
+            && stage.excuses(|excuses| excuses.missing_offset(number))
+        {
+            (0..20).for_each(|_| _ = stage.feed(number, 0));
+        }
+    }
+}
+
 /// Publishes through the queue's exchanges, and waits until its readers have taken all that it has.
 async fn probe(user: &mut User, number: usize) {
     let stage = user.stage.clone();
@@ -151,8 +169,26 @@ async fn probe(user: &mut User, number: usize) {
     sleep(Duration::from_secs(5)).await;
 }
 
-/// Returns the number of the message, if it is confirmed.
+/// Returns the number of the message, if it is confirmed. Each connection may learn only now that
+/// its token has expired, and that can fail one message.
 async fn publish(
+    user: &User,
+    queue: usize,
+    exchange: &str,
+    key: &str,
+) -> Result<usize, FailureReason> {
+    loop {
+        let began: u64 = user.stage.now();
+        let published = publish_once(user, queue, exchange, key).await;
+        let span: Span = began..=user.stage.now();
+        if published.is_ok() || !user.stage.excuses(|excuses| excuses.failed_probe(&span)) {
+            return published;
+        }
+        sleep(Duration::from_millis(REACTION)).await;
+    }
+}
+
+async fn publish_once(
     user: &User,
     queue: usize,
     exchange: &str,

@@ -77,6 +77,14 @@ impl BrokerEnd {
             && stage.plan.queue_in_error(&text).is_some();
         if text.contains("timed out") {
             stage.strike(Cause::ConsumerTimeout, Target::Channel(channel));
+        } else if text.contains("unknown delivery tag") {
+            match stage.excuses(|excuses| excuses.unknown_tag(channel)) {
+                true => stage.strike(Cause::ChannelError, Target::Channel(channel)),
+                false => stage.fault(format_args!(
+                    "connection {} breaks the protocol: {text}",
+                    self.number
+                )),
+            }
         } else if text.contains(BY_OPERATOR) || text.contains("partial tx") || has_lost_exchange {
             stage.strike(Cause::ChannelError, Target::Channel(channel));
         }

@@ -115,7 +115,7 @@ impl ClientEnd {
                 && let Some(queue) = stage.plan.queue_in_error(&text)
             {
                 stage.ledger().queues[queue].named_missing_at = Some(stage.now());
-            } else if (501..=505).contains(&code.0) || text.contains("unknown delivery tag") {
+            } else if (501..=505).contains(&code.0) {
                 stage.fault(format_args!(
                     "connection {number} breaks the protocol: {text}"
                 ));

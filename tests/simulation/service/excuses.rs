@@ -78,6 +78,7 @@ impl<'a> Excuses<'a> {
         let has_risen: bool = last_commit.is_some_and(|since| {
             length > mark && lengths().any(|&(at, earlier)| at >= since && earlier <= mark)
         });
+        let may_be_quorum: bool = !self.plan.queues[queue].is_declared_classic();
         let mut causes = self
             .ledger
             .touching_service(service, Some(queue), span.clone());
@@ -88,7 +89,12 @@ impl<'a> Excuses<'a> {
             // A quorum queue that goes over its limit does so for its publishers of that time,
             // until it is down to 80 %. Nothing tells whether it has between two commits.
             "no commit into a queue that may have been full"
-                if has_risen && !self.plan.queues[queue].is_declared_classic();
+                if has_risen && may_be_quorum;
+            // The queue would take the messages of a new channel, but all transactions of a client
+            // count as one.
+            "NOT FORCED: no commit of a new channel above 80 %"
+                if length > mark && may_be_quorum && last_commit.is_none()
+                    && self.ledger.queues[queue].committers.contains(&service);
         };
         excuse.or_else(|| {
             self.error(service, Some(queue), span)
@@ -139,6 +145,9 @@ impl<'a> Excuses<'a> {
             "delay during a fault" if causes.iter().any(is_fault);
             // The answer waits in the socket behind the deliveries.
             "delay behind a slow reader" if causes.contains(&Cause::SlowReader);
+            // A close waits for the confirms that are missing.
+            "close behind a lost confirm"
+                if wait.work == Work::Stop && wait.queue.is_none() && self.lacks_confirm(wait);
             // The broker allows no more than `channel_max`.
             "delay for lack of channels" if self.was_under(wait, Circumstance::FewFreeChannels);
             // The broker may deliver to another consumer.
@@ -151,12 +160,6 @@ impl<'a> Excuses<'a> {
     pub(super) fn pauses(&self, wait: &Wait) -> Vec<(Excuse, u64)> {
         let is_stop: bool = wait.work == Work::Stop;
         let is_start: bool = matches!(wait.work, Work::Consume | Work::Get);
-        let may_stall = |role: &Role| {
-            matches!(
-                role,
-                Role::Backlog(_, Backlog::Slow | Backlog::SlowWithoutAcks)
-            )
-        };
         let mut earlier =
             self.ledger
                 .touching_service(wait.service, wait.queue, 0..=*wait.span.end());
@@ -173,13 +176,17 @@ impl<'a> Excuses<'a> {
             // Each change leaves a channel behind.
             "NOT FORCED: pause between two changes of the prefetch"
                 if wait.work == Work::Delivery && self.changes_consumer(wait) => 100;
+            // A delivery that crosses the cancel would count as failed, so the client waits whether
+            // the prefetch fills up.
+            "NOT FORCED: pause before a higher prefetch near the delivery limit"
+                if wait.work == Work::Delivery && self.plan.counts_requeues()
+                    && self.is_near_delivery_limit(wait) => 500;
             // The client looks from time to time whether a stall holds anybody up.
             "NOT FORCED: pause until a slow reader gets a limit"
                 if self.was_under(wait, Circumstance::UnlimitedReader) => 100;
             // The publishers leave a connection that has stalled.
             "wait for the second connection"
-                if self.plan.services[wait.service].iter().any(may_stall)
-                => CONNECT * round_trip;
+                if self.may_stall(wait.service) => CONNECT * round_trip;
             // Only the next use repairs what has vanished, or opens the spare connection.
             "round trips after an earlier fault"
                 if earlier.any(Cause::ends_consumers) => REPAIR * round_trip;
@@ -209,6 +216,16 @@ impl<'a> Excuses<'a> {
         })
     }
 
+    fn lacks_confirm(&self, wait: &Wait) -> bool {
+        self.ledger.messages.iter().any(|entry| {
+            entry.publishes.iter().any(|publish| {
+                self.ledger.service_of(publish.channel) == wait.service
+                    && publish.span.contains(wait.span.start())
+                    && self.met(entry, publish, Cause::BadConfirms)
+            })
+        })
+    }
+
     fn follows_dropped_reader(&self, wait: &Wait) -> bool {
         let channels: Vec<usize> = self.channels_of(wait).map(|(number, _)| number).collect();
         self.ledger.messages.iter().any(|entry| {
@@ -225,6 +242,19 @@ impl<'a> Excuses<'a> {
         wait.queue.is_some_and(|queue| {
             self.was_under(wait, Circumstance::PrefetchChanged(queue))
                 || self.ledger.has_cancelled(wait.service, queue, lately)
+        })
+    }
+
+    /// Whether the reader's present channel has had a message with half of its attempts used up.
+    fn is_near_delivery_limit(&self, wait: &Wait) -> bool {
+        let channels: Vec<usize> = self.channels_of(wait).map(|(number, _)| number).collect();
+        self.ledger.messages.iter().any(|entry| {
+            self.queue_of(entry).is_some_and(|queue| {
+                let half: usize = (queue.delivery_limit.unwrap_or(20) as usize / 2).max(1);
+                let mut later = entry.deliveries.iter().skip(half);
+                queue.kind == Kind::Quorum
+                    && later.any(|delivery| channels.contains(&delivery.channel))
+            })
         })
     }
 
@@ -364,6 +394,9 @@ impl<'a> Excuses<'a> {
             // that skipped messages of the latter would lose them.
             "copy from what may be no stream"
                 if has_successor && self.queue_of(entry).is_some_and(may_be_no_stream);
+            // The client closes its other connections when it loses the main one.
+            "NOT FORCED: copy of a delivery on another connection"
+                if self.ends_with_another_connection(delivery);
             // A close does not wait until a replay has acked what it has published.
             "NOT FORCED: copy from a replay during a close"
                 if is_parked && delivery.answer != Some(Answer::Ack)
@@ -407,8 +440,9 @@ impl<'a> Excuses<'a> {
             // The client closes its other connections when it loses the main one.
             "NOT FORCED: attempt lost with another connection"
                 if self.ends_with_another_connection(delivery);
-            // The client closes the channel of a consume or get that has no answer at its deadline.
-            "NOT FORCED: attempt lost to a start behind a slow reader"
+            // The client closes the channel of a consume, get or commit that has no answer at its
+            // deadline.
+            "NOT FORCED: attempt lost to a call behind a slow reader"
                 if self.ends_at_deadline(delivery) && self.met(entry, delivery, Cause::SlowReader);
         }
     }
@@ -450,11 +484,26 @@ impl<'a> Excuses<'a> {
         excuse.or_else(|| self.partial_commit(commit))
     }
 
+    /// For the close of a channel on which the client has settled a delivery twice.
+    pub(super) fn unknown_tag(&self, channel: usize) -> Option<Excuse> {
+        first! {
+            // RobustMQ ignores a rollback, and the client does not recognize it. Any other broker
+            // needs the requeues again.
+            "NOT FORCED: requeue repeated after a rollback on RobustMQ"
+                if self.plan.version == Version::RobustMq
+                    && self.ledger.channels[channel].has_rolled_back_settlement;
+        }
+    }
+
     // ----- order -----
 
-    /// For a message that is in its queue behind the next one of its sequence.
-    pub(super) fn overtaken(&self, entry: &Entry) -> Option<Excuse> {
+    /// For a message that is in its queue behind the `next` one of its sequence.
+    pub(super) fn overtaken(&self, entry: &Entry, next: &Entry) -> Option<Excuse> {
+        // After a silence, the broker stores what an abandoned connection had sent.
+        let is_late: bool = entry.has_arrived_late && entry.told == Told::Unknown;
         if let Some(Sequence::Ordered(_)) = entry.sequence {
+            let mut answers = entry.publishes.iter().map(|publish| publish.answer);
+            let was_refused: bool = answers.any(|answer| answer == Some(Answer::Reject));
             let has_lost_refusal = |publish: &Transfer| {
                 let causes = || self.ledger.touching(entry, publish);
                 causes().any(Cause::refuses_messages) && causes().any(Cause::ends_channels)
@@ -462,6 +511,7 @@ impl<'a> Excuses<'a> {
             return first! {
                 // The broker refuses one message and stores the next, and the client never hears.
                 "overtaken after a lost refusal" if entry.publishes.iter().any(has_lost_refusal);
+                "overtaken on an abandoned connection" if is_late && was_refused;
             };
         }
         let last: &Transfer = entry.publishes.last()?;
@@ -469,12 +519,16 @@ impl<'a> Excuses<'a> {
         let span: Span = entry.began..=*last.span.end();
         let mut causes = self.ledger.touching_service(service, entry.queue, span);
         let is_fault = |cause: Cause| cause.refuses_messages() || cause.ends_channels();
+        let connection_of = |publish: &Transfer| self.ledger.channels[publish.channel].connection;
+        let has_moved: bool = connection_of(next.publishes.first()?) > connection_of(last);
         first! {
             // The broker stores later messages while this one has to be sent again.
             "overtaken during its retry" if entry.writes > 1 && causes.any(is_fault);
-            // After a silence, the broker stores what an abandoned connection had sent.
-            "overtaken on an abandoned connection"
-                if entry.has_arrived_late && entry.told == Told::Unknown;
+            "overtaken on an abandoned connection" if is_late;
+            // After a stall, the next message takes the second connection and waits for no confirm.
+            "NOT FORCED: overtaken on the second connection during a silence"
+                if has_moved && entry.told == Told::Unknown && self.may_stall(service)
+                    && self.met(entry, last, Cause::Silence);
         }
     }
 
@@ -517,6 +571,54 @@ impl<'a> Excuses<'a> {
         }
     }
 
+    /// For a message of the first service that has failed after the last fault.
+    pub(super) fn failed_probe(&self, span: &Span) -> Option<Excuse> {
+        let has_just_ended = |expiry: &Incident| match expiry.target {
+            Target::Connection(number) => {
+                self.ledger.connections[number] == 0 && span.contains(expiry.span.end())
+            }
+            _ => false,
+        };
+        first! {
+            // The broker tells a connection of an expired token only when it is used.
+            "probe meets an expired token"
+                if self.ledger.with_cause(Cause::ExpiredToken).any(has_just_ended);
+        }
+    }
+
+    /// For a lasting reader of the first service that waits at an offset of a stream's predecessor.
+    pub(super) fn missing_offset(&self, queue: usize) -> Option<Excuse> {
+        let entries = self.ledger.messages.iter();
+        let deliveries = entries
+            .filter(|entry| entry.queue == Some(queue))
+            .flat_map(|entry| &entry.deliveries)
+            .filter(|delivery| self.ledger.service_of(delivery.channel) == 0);
+        let is_unnoticed = |reader: &u64, deleted_at: u64| {
+            let own = deliveries
+                .clone()
+                .filter(|delivery| delivery.reader == Some(*reader));
+            let first: Option<u64> = own.map(|delivery| *delivery.span.start()).min();
+            // The client's own consumers have no reader.
+            let has_asked = |since: u64| {
+                deliveries.clone().any(|probe| {
+                    probe.reader.is_none() && (since..deleted_at).contains(probe.span.end())
+                })
+            };
+            first.is_some_and(|first| first <= deleted_at && !has_asked(first))
+        };
+        let mut deletions = self.ledger.with_cause(Cause::DeletedQueue);
+        let is_early: bool = deletions.any(|deletion| {
+            let mut readers = self.ledger.queues[queue].lasting_readers.keys();
+            deletion.target == Target::Queue(queue)
+                && readers.any(|reader| is_unnoticed(reader, *deletion.span.start()))
+        });
+        first! {
+            // Only the oldest message tells a new stream from a replica that lags, and the client
+            // first asks for it after a second.
+            "NOT FORCED: wait at an offset of a stream that was replaced early" if is_early;
+        }
+    }
+
     /// For a queue that is not as the last declaration or deletion has left it.
     pub(super) fn undone_change(&self, queue: &str) -> Option<Excuse> {
         first! {
@@ -533,6 +635,16 @@ impl<'a> Excuses<'a> {
 
     fn was_under(&self, wait: &Wait, circumstance: Circumstance) -> bool {
         self.ledger.circumstances.get(&(wait.service, circumstance)) >= Some(wait.span.start())
+    }
+
+    fn may_stall(&self, service: usize) -> bool {
+        let mut roles = self.plan.services[service].iter();
+        roles.any(|role| {
+            matches!(
+                role,
+                Role::Backlog(_, Backlog::Slow | Backlog::SlowWithoutAcks)
+            )
+        })
     }
 
     fn has_single_active(&self, wait: &Wait) -> bool {

@@ -50,6 +50,8 @@ pub(super) struct QueueHistory {
     pub(super) named_missing_at: Option<u64>,
     /// When the broker has told the length of the queue, and that length.
     pub(super) lengths: Vec<(u64, u64)>,
+    /// The services that may have sent a commit to the queue.
+    pub(super) committers: BTreeSet<usize>,
     /// The reader that makes the gets of each service.
     pub(super) getters: BTreeMap<usize, u64>,
     /// The readers of a stream that must get its messages, each with the first that is certain.
@@ -130,10 +132,12 @@ pub(super) struct Channel {
     pub(super) no_ack: bool,
     /// How many messages it has carried in both directions.
     pub(super) messages: usize,
-    /// When the client last sent basic.consume or basic.get on it.
+    /// When the client last sent basic.consume, basic.get or tx.commit on it.
     pub(super) asked_at: u64,
     /// When the client last cancelled a consumer on it.
     pub(super) cancelled_at: Option<u64>,
+    /// Whether a rollback has met a settlement, and no commit has succeeded since.
+    pub(super) has_rolled_back_settlement: bool,
     pub(super) ended_at: u64,
     pub(super) ends_with_connection: bool,
 }

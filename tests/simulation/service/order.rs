@@ -28,7 +28,7 @@ pub(super) fn judge(stage: &Stage) {
                     (true, _) => "sent again in order",
                     (false, _) => "in order without the option",
                 });
-            } else if !stage.accepts(Excuses::new(&stage.plan, &ledger).overtaken(entry)) {
+            } else if !stage.accepts(Excuses::new(&stage.plan, &ledger).overtaken(entry, next)) {
                 stage.fault(format_args!(
                     "message {next_id} has overtaken {id}: {entry:?}"
                 ));

@@ -69,7 +69,7 @@ pub(super) struct Queue {
     pub(super) is_log: bool,
     pub(super) max_length: Option<u64>,
     /// Of a quorum queue. `None` leaves it at 20.
-    delivery_limit: Option<u32>,
+    pub(super) delivery_limit: Option<u32>,
     pub(super) single_active: bool,
     pub(super) consumer_timeout: bool,
     /// How many of a thousand messages are transient.

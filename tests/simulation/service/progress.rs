@@ -98,7 +98,7 @@ impl Work {
         let race: u64 = plan.races.map_or(0, |races| races.delay.as_millis() as u64);
         let held_frames: u64 = match self {
             Work::Consume | Work::Delivery => 3,
-            Work::CommitWithAcks | Work::Stop | Work::Get => 1,
+            Work::CommitWithAcks | Work::Stop | Work::Get | Work::Change(_) => 1,
             _ => 0,
         };
         Some(self.round_trips(plan)? * 2 * plan.roads.latency + held_frames * race)
@@ -107,7 +107,12 @@ impl Work {
 
 /// A time from which a message that has just been delivered was surely ready in its queue.
 pub(super) fn ready_since(entry: &Entry, is_redelivered: bool) -> u64 {
-    let delivered_at: u64 = entry.deliveries.last().map_or(0, |last| *last.span.start());
+    // The last one can be for another reader of a stream, and date from before a silence.
+    let starts = entry
+        .deliveries
+        .iter()
+        .map(|delivery| *delivery.span.start());
+    let delivered_at: u64 = starts.max().unwrap_or(0);
     match (&entry.publishes[..], entry.deliveries.len(), is_redelivered) {
         ([], 1, false) => entry.began,
         ([publish], 1, false) => delivered_at.min(*publish.span.end()),

@@ -357,6 +357,10 @@ pub(super) async fn getter(mut user: User, queue: usize) {
         if let Some(Some(delivery)) = user.value("get", got) {
             stage.saw("got");
             user.service.tally().delivered += 1;
+            if user.service.closing.is_set() {
+                // The program has closed its client before it has come back for this call.
+                stage.fails(id_of(delivery.body()));
+            }
             if user.random.chance(900) {
                 hold(user.fork(), delivery, queue, reader, user.ready_at).await;
             } else {

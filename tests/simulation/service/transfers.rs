@@ -60,6 +60,7 @@ impl Transfers {
             messages: 0,
             asked_at: stage.now(),
             cancelled_at: None,
+            has_rolled_back_settlement: false,
             ended_at: OPEN,
             ends_with_connection: false,
         });
@@ -102,12 +103,19 @@ impl Transfers {
     }
 
     fn follow_transaction(&mut self, method: &Method<'_>) {
+        let channel: &mut Channel = &mut self.stage.ledger().channels[self.channel];
         match method {
             Method::TxSelect(_) => self.is_transactional = true,
             Method::BasicAck(_) | Method::BasicNack(_) | Method::BasicReject(_) => {
                 self.has_uncommitted_settlement = self.is_transactional;
             }
-            Method::TxCommitOk(_) => self.has_uncommitted_settlement = false,
+            Method::TxRollback(_) => {
+                channel.has_rolled_back_settlement = self.has_uncommitted_settlement;
+            }
+            Method::TxCommitOk(_) => {
+                self.has_uncommitted_settlement = false;
+                channel.has_rolled_back_settlement = false;
+            }
             _ => {}
         }
     }
@@ -161,7 +169,10 @@ impl Transfers {
             Method::BasicPublish(_) => self.last_publish = self.frames,
             Method::BasicReject(reject) => _ = self.rejected.insert(reject.delivery_tag),
             Method::TxRollback(_) => self.rejected.clear(),
-            Method::TxCommit(_) => self.look_for_full_queue(),
+            Method::TxCommit(_) => {
+                self.stage.ledger().channels[self.channel].asked_at = self.stage.now();
+                self.look_for_full_queue();
+            }
             _ => {}
         }
     }
