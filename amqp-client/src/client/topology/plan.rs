@@ -325,8 +325,14 @@ impl Plan {
     /// Forgets the queues that the client has not declared or read for their `x-expires`.
     pub(super) fn forget_expired(&mut self, now: Instant) {
         while let Some(key) = self.record.take_expired(now) {
-            // A binding that is on its way would be recorded without its queue.
-            match self.readers.contains_key(&key) || self.link.order.concerns(&key) {
+            // The binding of a call would be recorded without its queue. The repair of a binding
+            // does not count, because it would bring the queue back.
+            let needs_it = |step: &Step| {
+                step.key == key || step.call.is_some() && step.key.ends().contains(&key)
+            };
+            let is_needed: bool =
+                self.link.order.concerns(&key) && self.steps.values().any(needs_it);
+            match self.readers.contains_key(&key) || is_needed {
                 true => self.record.renew(&key, now),
                 false => self.forget(&key),
             }

@@ -163,8 +163,11 @@ impl Plan {
     /// and recorded bindings. To make those bindings each time would cost n² methods for n calls.
     fn probe(&mut self, id: Id) -> Option<Arc<Item>> {
         let step = self.steps.get_mut(&id)?;
-        // The bindings of a new item, and of one under repair, are made again in any case.
-        let needs_bindings: bool = self.repairs.get(&step.key).is_none()
+        // The bindings of a new item, and of one under repair, are made again in any case. But
+        // behind other trials that can take longer than messages wait for an exchange that is not
+        // known to have been gone.
+        let is_slow: bool = step.is_trial && matches!(step.key, Key::Exchange(_));
+        let needs_bindings: bool = (is_slow || self.repairs.get(&step.key).is_none())
             && self.record.bindings_of(&step.key).next().is_some();
         step.has_probe = step.action == Action::Declare
             && !(step.item.is_passive() || step.item.is_server_named())

@@ -145,6 +145,55 @@ fn a_silent_restoration_leaves_waiting_calls_a_quarter_of_their_deadline() {
 }
 
 #[test]
+fn messages_wait_for_the_bindings_of_an_exchange_that_a_trial_has_found_gone() {
+    let crash = closed(541, "INTERNAL_ERROR", MethodId::EXCHANGE_DECLARE);
+    for is_gone in [true, false] {
+        let mut stage = Stage::new();
+        let binding = Binding::queue("q").to("x");
+        stage.call(Action::Declare, queue().exchange(fanout()).binding(binding));
+        stage.answer_all(|| JobEnding::Done(None));
+        stage.reconnect(&shutdown());
+        assert!(stage.next_job().unwrap().earlier.is_empty());
+        stage.reconnect(&crash);
+        let trial = stage.next_job().unwrap();
+        assert!(trial.on_spare && trial.earlier.len() == 1);
+        let ending = match is_gone {
+            true => refusal(404),
+            false => JobEnding::Done(None),
+        };
+        stage.plan.job_ended(trial.id, ending, stage.now);
+        stage.plan.end_restoration();
+        let exchange = Key::Exchange(short!("x"));
+        assert_eq!(stage.plan.is_repairing(&exchange), is_gone);
+        stage.answer_all(|| JobEnding::Done(None));
+        assert!(!stage.plan.is_repairing(&exchange));
+    }
+}
+
+#[test]
+fn only_the_binding_of_a_call_keeps_an_expiring_queue_in_the_record() {
+    let binding = || Topology::new().binding(Binding::queue("q").to("x"));
+    // A new exchange gets the recorded bindings again.
+    for (later, is_kept) in [
+        (binding(), true),
+        (Topology::new().exchange(fanout()), false),
+    ] {
+        let mut stage = Stage::new();
+        let expiring = QueueDeclare::new("q").durable().expires(DEADLINE);
+        stage.call(Action::Declare, binding().queue(expiring));
+        stage.answer_all(|| JobEnding::Done(None));
+        stage.call(Action::Declare, later);
+        if !is_kept {
+            stage.answer(JobEnding::Done(None));
+        }
+        stage.next_job().expect("the binding");
+        stage.plan.forget_expired(stage.now + 2 * DEADLINE);
+        let queue = stage.plan.record.get(&Key::Queue(short!("q")));
+        assert_eq!(queue.is_some(), is_kept);
+    }
+}
+
+#[test]
 fn one_answer_serves_the_calls_that_were_made_before_its_method_was_sent() {
     let mut stage = Stage::new();
     stage.call(Action::Declare, queue());
