@@ -163,6 +163,7 @@ impl<'a> Excuses<'a> {
         let mut earlier =
             self.ledger
                 .touching_service(wait.service, wait.queue, 0..=*wait.span.end());
+        let is_replaced = |queue: usize| self.was_under(wait, Circumstance::StreamReplaced(queue));
         let round_trip: u64 = 2 * self.plan.roads.latency;
         each! {
             // A close discards the commands that a channel holds back for a quorum queue.
@@ -181,6 +182,9 @@ impl<'a> Excuses<'a> {
             "NOT FORCED: pause before a higher prefetch near the delivery limit"
                 if wait.work == Work::Delivery && self.plan.counts_requeues()
                     && self.is_near_delivery_limit(wait) => 500;
+            // While a stream is empty, the client asks from time to time whether it is a new one.
+            "NOT FORCED: pause until a new stream is noticed"
+                if wait.work == Work::Delivery && wait.queue.is_some_and(is_replaced) => 1000;
             // The client looks from time to time whether a stall holds anybody up.
             "NOT FORCED: pause until a slow reader gets a limit"
                 if self.was_under(wait, Circumstance::UnlimitedReader) => 100;

@@ -36,6 +36,8 @@ pub(super) enum Circumstance {
     FewFreeChannels,
     /// Of a subscription to this queue.
     PrefetchChanged(usize),
+    /// The client finds out that this stream is a new one.
+    StreamReplaced(usize),
     /// The program reads a backlog slowly, with acks and without a prefetch limit.
     UnlimitedReader,
 }

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::incident::{Cause, Target};
-use super::ledger::REACTION;
+use super::ledger::{Circumstance, REACTION};
 use super::plan::{READ_MAX, Role, Stay};
 use super::progress::Work;
 use super::stage::{Flag, Stage};
@@ -79,6 +79,11 @@ async fn listen(stage: Arc<Stage>, service: usize, mut events: broadcast::Receiv
             Ok(ClientEvent::MessageTooLarge { queue, .. }) => {
                 let number: usize = stage.queue_named(&queue.to_string()).unwrap();
                 stage.ledger().queues[number].reported_too_large += 1;
+            }
+            Ok(ClientEvent::StreamReplaced { queue, .. }) => {
+                stage.note(format_args!("service {service}: {queue} is a new stream"));
+                let number: usize = stage.queue_named(&queue.to_string()).unwrap();
+                stage.holds(service, Circumstance::StreamReplaced(number), 0);
             }
             Ok(ClientEvent::Ready) => stage.note(format_args!("service {service}: ready")),
             Ok(event) if stage.is_recorded() => {

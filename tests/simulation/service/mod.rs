@@ -254,7 +254,8 @@ async fn run(journal: Arc<Journal>, secret: Option<Secret>) {
 
 /// Moves the messages that the broker still has into the ledger. Returns their number.
 fn take_messages(stage: &Stage, queues: &[String]) -> usize {
-    let places = ["", ".parked"];
+    // A message that could not be parked waits for half a minute in the last of these.
+    let places = ["", ".parked", ".retry.0"];
     let names = queues
         .iter()
         .flat_map(|queue| places.map(|place| format!("{queue}{place}")));

@@ -319,6 +319,11 @@ impl Plan {
         }
     }
 
+    /// Whether the client has no entry for this broker in its table.
+    pub(super) fn is_unrecognized(&self) -> bool {
+        self.hides_its_name || self.version == Version::RobustMq
+    }
+
     pub(super) fn has_transactions(&self) -> bool {
         self.services.iter().flatten().any(|role| match *role {
             Role::Transaction(_) | Role::Relay(..) => true,

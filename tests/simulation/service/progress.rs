@@ -3,8 +3,6 @@
 //! The broker in memory answers at once, so the *usual time* is that of the round trips. In a seed
 //! without latency, any wait for a timer shows.
 
-use amqp_broker::Version;
-
 use super::incident::Span;
 use super::ledger::Entry;
 use super::plan::Plan;
@@ -69,8 +67,7 @@ impl Work {
     fn round_trips(self, plan: &Plan) -> Option<u64> {
         // A broker that may return a message after its ack gets a channel.flow as a barrier,
         // which may wait for an earlier one.
-        let confirm: u64 =
-            1 + 2 * u64::from(plan.hides_its_name || plan.version == Version::RobustMq);
+        let confirm: u64 = 1 + 2 * u64::from(plan.is_unrecognized());
         Some(match self {
             // Two connections. Then exchanges, queues and bindings, each on a new channel.
             Work::Start => 2 * CONNECT + 3 * 2,

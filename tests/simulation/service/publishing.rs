@@ -240,7 +240,7 @@ pub(super) async fn transactions(mut user: User, queue: usize, steps: u64) {
             transaction.rollback();
         } else {
             // On a broker that the client does not know, the commit first sends the messages.
-            let held: u32 = u32::from(user.stage.plan.hides_its_name) * ids.len() as u32;
+            let held: u32 = u32::from(user.stage.plan.is_unrecognized()) * ids.len() as u32;
             let commit = user.risk("commit", Work::Commit, 2 + 7 * held, transaction.commit());
             match commit.await {
                 Some(Ok(committed)) => {
