@@ -150,7 +150,10 @@ fn messages_wait_for_the_bindings_of_an_exchange_that_a_trial_has_found_gone() {
     for is_gone in [true, false] {
         let mut stage = Stage::new();
         let binding = Binding::queue("q").to("x");
-        stage.call(Action::Declare, queue().exchange(fanout()).binding(binding));
+        stage.call(
+            Action::Declare,
+            queue().exchange(fanout().durable()).binding(binding),
+        );
         stage.answer_all(|| JobEnding::Done(None));
         stage.reconnect(&shutdown());
         assert!(stage.next_job().unwrap().earlier.is_empty());
