@@ -52,7 +52,7 @@ pub(super) struct QueueHistory {
     pub(super) named_missing_at: Option<u64>,
     /// When the broker has told the length of the queue, and that length.
     pub(super) lengths: Vec<(u64, u64)>,
-    /// The services that may have sent a commit to the queue.
+    /// The services that have tried to commit to the queue.
     pub(super) committers: BTreeSet<usize>,
     /// The reader that makes the gets of each service.
     pub(super) getters: BTreeMap<usize, u64>,

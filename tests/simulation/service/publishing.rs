@@ -269,13 +269,11 @@ pub(super) async fn transactions(mut user: User, queue: usize, steps: u64) {
                 }
                 None => told = Told::Unknown,
             }
+            let committers = &mut user.stage.ledger().queues[queue].committers;
+            committers.insert(user.service.number);
         }
         if !ids.is_empty() {
             last_commit = (told == Told::Committed).then_some(started);
-        }
-        if !ids.is_empty() && told != Told::InNoQueue {
-            let committers = &mut user.stage.ledger().queues[queue].committers;
-            committers.insert(user.service.number);
         }
         for id in ids {
             user.stage.tell(
