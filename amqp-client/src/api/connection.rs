@@ -250,6 +250,11 @@ impl Connection {
         self.core.shared().flush_channels().await
     }
 
+    /// Whether a consumer's full buffer keeps even the answer to a call from being read.
+    pub(crate) fn is_deaf(&self) -> bool {
+        self.core.shared().is_deaf()
+    }
+
     pub(crate) fn broker(&self) -> Behaviour {
         self.core.broker()
     }

@@ -18,7 +18,7 @@ use crate::client::topology::key::Key;
 use crate::config::ConnectOptions;
 use crate::driver::Event;
 use crate::error::reason::{Denial, Reason};
-use crate::error::{Closed, ErrorKind};
+use crate::error::{Closed, Error, ErrorKind};
 
 /// How often unused channels and connections are closed. What is used now and then stays open.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -156,7 +156,7 @@ pub(super) async fn keep_second(
         let delay = backoff.next();
         if let Some((pool, expires)) = open(parts, session, &session.second, connect, delay).await {
             if was_lost {
-                wait_for_main(parts, &session.main).await;
+                wait_for_main(&session.main).await;
             }
             session.second.set(SideState::Open(pool.clone()));
             let began = Instant::now();
@@ -177,19 +177,26 @@ pub(super) async fn keep_second(
 ///
 /// Whatever has ended the second connection may have ended the main one unnoticed. The broker may
 /// then lack our bindings, and would confirm messages that miss their queues.
-async fn wait_for_main(parts: &Parts, main: &Pool) {
-    while let Err(error) = main.channel().await {
-        if !main.connection.is_open() {
-            return std::future::pending().await;
+async fn wait_for_main(main: &Pool) {
+    // A silence ends with its alarm, or with the connection.
+    let is_silence = |error: Error| error.kind() == ErrorKind::Timeout;
+    let answer = async { while main.channel().await.is_err_and(is_silence) {} };
+    // The handler that would end a stall may wait for a confirm.
+    let out_of_reach = async {
+        sleep(LAST_CONFIRMS).await;
+        while !main.connection.is_deaf() {
+            sleep(LAST_CONFIRMS).await;
         }
-        // The handler that would end a stall may wait for a confirm. Only a silence, as in an
-        // alarm, ends by itself or with the heartbeat.
-        let feeds = parts.consume.subscriptions.all();
-        if error.kind() != ErrorKind::Timeout || feeds.iter().any(|feed| feed.has_full_buffer()) {
-            // A stalled connection reads nothing, so it takes another write to notice the reset
-            // that the question may have drawn.
-            return drop(timeout(Duration::ZERO, main.channel()).await);
-        }
+        // Only another write can notice the reset that the question may have drawn.
+        drop(timeout(Duration::ZERO, main.channel()).await);
+    };
+    tokio::select! {
+        biased;
+        () = answer => {}
+        () = out_of_reach => {}
+    }
+    if !main.connection.is_open() {
+        std::future::pending().await
     }
 }
 

@@ -61,6 +61,11 @@ impl Shared {
         self.read(State::is_stalled)
     }
 
+    /// Whether a stall keeps the task from reading even for an answer.
+    pub(crate) fn is_deaf(&self) -> bool {
+        self.read(|state| !state.buffers_may_grow())
+    }
+
     /// The error for an operation whose answer is overdue.
     pub(crate) fn timed_out(&self, operation: Operation, after: Duration) -> Error {
         match self.is_stalled() {
@@ -115,8 +120,12 @@ impl State {
     /// waits for the answer.
     #[cold]
     pub(super) fn reads_on_for_an_answer(&self) -> bool {
+        self.buffers_may_grow() && self.conn.awaits_an_answer()
+    }
+
+    fn buffers_may_grow(&self) -> bool {
         let mut slots = self.stalling.iter().filter_map(|id| self.consumers.get(id));
-        slots.all(|slot| slot.buffer.may_grow_for_an_answer()) && self.conn.awaits_an_answer()
+        slots.all(|slot| slot.buffer.may_grow_for_an_answer())
     }
 
     /// Ends the stall of a consumer that has room again, or gets no more deliveries.

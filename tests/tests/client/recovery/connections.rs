@@ -154,10 +154,20 @@ fn bound_to_events(queue: &str) -> Topology {
 async fn a_new_second_connection_is_not_used_while_the_main_one_is_silent() {
     let (old, new) = (restartable().await, restartable().await);
     let proxy = Proxy::start(old.address()).await;
-    let client = connect(options(proxy.address()).separate_connections()).await;
+    let direct = ConnectOptions::try_from(proxy.uri("/")).unwrap();
+    let direct = direct.rpc_deadline(Duration::from_secs(3));
+    let client = connect(quick(direct).separate_connections()).await;
     client.declare(bound_to_events("ours")).await.unwrap();
     let other = connect(options(new.address())).await;
     other.declare(bound_to_events("theirs")).await.unwrap();
+    // This stall leaves room for an answer.
+    old.queue("work").declare();
+    (0..3).for_each(|_| assert!(old.queue("work").put(vec![0; 40_000])));
+    let unread = Consume::new("work").no_ack();
+    let unread = unread.budget(100_000, Overflow::StallConnection);
+    let _subscription = client.consume(unread).await.unwrap();
+    until("the stall", || !client.health().is_ready()).await;
+    new.queue("work").declare();
 
     // The host vanishes, and only the second connection learns of it.
     let (main, second) = (proxy.link(0).await, proxy.link(1).await);
@@ -166,10 +176,9 @@ async fn a_new_second_connection_is_not_used_while_the_main_one_is_silent() {
     proxy.set_target(new.address());
     second.cut(Ending::Reset);
     until("its successor", || new.clients().len() == 2).await;
-    let hasty = client.publisher().deadline(Duration::from_millis(500));
+    let hasty = client.publisher().deadline(Duration::from_secs(4));
     let published = hasty.publish("events", "", message("tea")).await;
     assert!(published.is_err(), "confirmed without our binding");
-    assert!(!client.health().is_ready());
 
     main.cut(Ending::Reset);
     let publisher = client.publisher();
