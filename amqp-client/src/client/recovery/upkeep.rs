@@ -27,6 +27,10 @@ const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// long for them, and are then sent again. If the time is too short, that costs duplicates.
 const LAST_CONFIRMS: Duration = Duration::from_secs(1);
 
+/// How often a question on the main connection checks whether a stall keeps its answer out of
+/// reach. A dead connection that is stalled gives no sign, but a reset comes within this time.
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Looks after a connection until it ends. `expires` is when its secret does.
 pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires: Option<Instant>) {
     let (connection, options) = (&pool.connection, &parts.connections.options);
@@ -183,9 +187,9 @@ async fn wait_for_main(main: &Pool) {
     let answer = async { while main.channel().await.is_err_and(is_silence) {} };
     // The handler that would end a stall may wait for a confirm.
     let out_of_reach = async {
-        sleep(LAST_CONFIRMS).await;
+        sleep(STALL_CHECK_INTERVAL).await;
         while !main.connection.is_deaf() {
-            sleep(LAST_CONFIRMS).await;
+            sleep(STALL_CHECK_INTERVAL).await;
         }
         // Only another write can notice the reset that the question may have drawn.
         drop(timeout(Duration::ZERO, main.channel()).await);

@@ -51,6 +51,7 @@ struct Idle {
     since: Instant,
 }
 
+#[expect(clippy::large_enum_variant, reason = "it is taken apart at once")]
 enum Found<F> {
     Idle(PublishChannel<ConfirmChannel>),
     New(F),
