@@ -83,7 +83,6 @@ impl Future for Confirm {
             .waiting
             .as_ref()
             .expect("a confirm is not polled after it has completed");
-        std::task::ready!(core.poll_heartbeat_slice(cx));
         // This is the fast path, because nearly every publish is acked.
         if core.take_acked(self.seq) {
             self.complete(&Outcome::Acked);

@@ -15,8 +15,7 @@ use crate::declare::StreamOffset;
 use crate::declare::builder::{FirstError, argument_setters};
 use crate::declare::checked::check_finite;
 use crate::driver::{
-    Bounds, Call, ChannelCore, ConsumerEnd, DeliveryBatch, Overflow, View, poll_time_slice,
-    process_span,
+    Bounds, Call, ChannelCore, ConsumerEnd, DeliveryBatch, Overflow, View, process_span,
 };
 use crate::error::{Error, UsageError};
 use crate::proto::{ConsumerId, STREAM_OFFSET};
@@ -361,10 +360,6 @@ impl Consumer {
         Poll::Ready(Ok(Delivery::new(self.core.clone(), next, self.on_drop)))
     }
 
-    pub(crate) fn poll_heartbeat_slice(&self, cx: &Context<'_>) -> Poll<()> {
-        self.core.poll_heartbeat_slice(cx)
-    }
-
     /// Reports a message that is too large. An error would make most programs end the consumer,
     /// which costs the prefetched messages a delivery attempt, so there is one only if none are left.
     #[cold]
@@ -385,7 +380,6 @@ impl Stream for Consumer {
     type Item = Result<Delivery, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        std::task::ready!(poll_time_slice(cx));
         Poll::Ready(match std::task::ready!(self.poll_delivery(cx)) {
             Ok(delivery) if delivery.is_too_large() => {
                 Some(Err(std::task::ready!(self.pass_over(delivery, cx))))

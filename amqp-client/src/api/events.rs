@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 
 use futures_core::Stream;
 
-use crate::driver::{Event, Watcher, poll_time_slice};
+use crate::driver::{Event, Watcher};
 
 /// A subscription to the events of a connection. It yields only the events that occur after it was created.
 /// It implements [`Stream`], and does not keep the connection open.
@@ -36,7 +36,6 @@ impl Stream for Events {
         let Some(watcher) = &self.watcher else {
             return Poll::Ready(None);
         };
-        ready!(poll_time_slice(cx));
         let event: Event = ready!(watcher.poll(cx));
         if let Event::Closed(_) = event {
             self.watcher = None;

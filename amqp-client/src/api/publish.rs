@@ -19,8 +19,7 @@ impl<M: Mode> Channel<M> {
     /// Waits while too many publishes are unconfirmed, while the outgoing buffer is full, or while the broker has
     /// blocked the connection. The wait is limited to 30 seconds, unless
     /// [`ConfirmOptions::wait`](crate::ConfirmOptions::wait) sets another limit. Waiting tasks are woken in the order
-    /// of their calls, but a new publish may overtake them. A publish also lets the runtime run first if the program
-    /// has kept the thread busy for a quarter of the heartbeat interval.
+    /// of their calls, but a new publish may overtake them.
     ///
     /// When the call succeeds, the message is in the outgoing buffer. The message may be lost if the program exits
     /// before [`flush`](Self::flush) or [`Connection::close`](super::Connection::close) returns.
@@ -115,7 +114,6 @@ impl<M: Mode> Channel<M> {
         if let Some(SlowPath::Refused(reason)) = slow_path.map(|slow_path| *slow_path) {
             return Err(PublishError::new(reason, unsent.take()));
         }
-        self.mode.note_publish();
         let span: PublishSpan = PublishSpan::begin(self.core.id().number, &mut unsent);
         match self.core.publish(&mut unsent) {
             Ok(published) => Ok(M::sent(&self.core, published, span)),
@@ -148,17 +146,13 @@ impl<M: Mode> Future for Publish<'_, M> {
 
     /// # Panics
     /// If polled again after it has completed.
-    // Without `always`, this method is not inlined, which costs each publish a call.
-    #[inline(always)]
+    #[inline]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
         if this.slow_path.is_some() {
             return this.poll_slow_path(cx);
         }
         let core = &this.channel.core;
-        // This comes first, because a future that is dropped while it is pending must send nothing.
-        std::task::ready!(core.poll_heartbeat_slice(cx));
-        this.channel.mode.note_publish();
         let span = PublishSpan::begin(core.id().number, &mut this.unsent);
         match core.publish(&mut this.unsent) {
             Ok(published) => Poll::Ready(Ok(M::sent(core, published, span))),

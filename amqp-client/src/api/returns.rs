@@ -2,11 +2,11 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use futures_core::Stream;
 
-use crate::driver::{ChannelCore, poll_time_slice};
+use crate::driver::ChannelCore;
 use crate::outcome::Returned;
 
 /// The number of returned messages that were dropped because they were not read in time.
@@ -37,7 +37,6 @@ impl Stream for Returns {
     type Item = Result<Returned, Missed>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        ready!(poll_time_slice(cx));
         let Returns { core, key } = self.get_mut();
         let returned = core.poll_returned(key, cx);
         returned.map(|item| item.map(|item| item.map_err(Missed)))

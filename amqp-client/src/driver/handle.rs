@@ -13,7 +13,6 @@ use super::call::Call;
 use super::event::Event;
 use super::state::{OutcomeWaker, Shared, State};
 use super::trace::channel_span;
-use super::yielding::{HasHeartbeat, poll_heartbeat_slice};
 use crate::config::Deadlines;
 use crate::error::{Closed, Error, NotSent, UsageError};
 use crate::message::Unsent;
@@ -190,12 +189,6 @@ impl ChannelCore {
 
     pub(crate) fn deadlines(&self) -> &Deadlines {
         &self.connection.deadlines
-    }
-
-    /// Yields if this thread has been held for so long that the heartbeats are at risk.
-    #[inline(always)]
-    pub(crate) fn poll_heartbeat_slice(&self, cx: &Context<'_>) -> Poll<()> {
-        poll_heartbeat_slice(cx, self)
     }
 
     /// Performs an operation on the channel.
@@ -379,13 +372,6 @@ impl ChannelCore {
     pub(crate) fn forget_returns(&self, key: u64) {
         self.shared()
             .with(|state| state.forget_returns(self.slot, key));
-    }
-}
-
-impl HasHeartbeat for ChannelCore {
-    fn heartbeat(&self) -> u16 {
-        let tune: Option<TuneOk> = self.connection.negotiated();
-        tune.map_or(0, |tune| tune.heartbeat)
     }
 }
 

@@ -1,6 +1,5 @@
 //! Hands the deliveries of a subscription to the application.
 
-use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
@@ -12,7 +11,6 @@ use super::stream::IsStream;
 use super::stream::position::{Mark, Track};
 use crate::api;
 use crate::client::event::ClientEvent;
-use crate::driver::poll_time_slice;
 
 /// An item of [`Subscription::next_item`](crate::client::Subscription::next_item).
 #[derive(Debug)]
@@ -23,18 +21,6 @@ pub enum Item {
     /// The subscription was interrupted, and resumes after this item. The broker redelivers all
     /// unsettled messages, possibly to other consumers and in a different order.
     Interrupted(Interruption),
-}
-
-/// Yields if this thread has been held for so long that the heartbeats of the delivery's connection
-/// are at risk.
-pub(in crate::client) fn heartbeat_slice(delivery: &Delivery) -> impl Future<Output = ()> {
-    let source: Option<&Arc<Source>> = delivery.source();
-    let consumer = source.and_then(|source| source.consumer.as_ref());
-    poll_fn(move |cx| {
-        consumer.map_or(Poll::Ready(()), |consumer| {
-            consumer.poll_heartbeat_slice(cx)
-        })
-    })
 }
 
 /// The part of a subscription that hands out its deliveries. Only one task may read at a time.
@@ -57,7 +43,6 @@ impl Reader {
     }
 
     pub(super) fn poll_item(&self, cx: &mut Context<'_>) -> Poll<Option<Item>> {
-        ready!(poll_time_slice(cx));
         loop {
             let (source, is_stream) = match self.feed.next(cx.waker()) {
                 Next::Take(source, is_stream) => (source, is_stream),

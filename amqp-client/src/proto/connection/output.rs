@@ -28,7 +28,7 @@ pub(super) enum Writing {
 impl<P: PublishData> Connection<P> {
     /// Fills `batch` with the next bytes to send. Returns `false` if there is nothing to send. A batch
     /// that has not been written completely stays as it is. If [`Batch::write_to`] could not flush the
-    /// transport, this call returns `true` until it has, even without new bytes.
+    /// transport, this call returns `true` once for that, even without new bytes.
     ///
     /// A connection that has ended can still have frames to send. They get the
     /// [close deadline](crate::ConnectOptions::close_deadline). After that time, or after the end of
@@ -38,7 +38,7 @@ impl<P: PublishData> Connection<P> {
         if self.writing == Writing::GivenUp {
             batch.advance(batch.remaining());
         }
-        let has_bytes: bool = batch.has_remaining() || self.fill(now, batch) || !batch.is_empty();
+        let has_bytes: bool = batch.has_remaining() || self.fill(now, batch) || take_flush(batch);
         self.writing = match (self.writing, has_bytes) {
             (Writing::GivenUp, _) | (Writing::LastFrames(_), true) => self.writing,
             (Writing::Idle | Writing::Busy, true) => Writing::Busy,
@@ -173,4 +173,15 @@ impl<P: PublishData> Connection<P> {
         }
         self.poll_other_event()
     }
+}
+
+/// Returns whether the last `write_to` has failed to flush, and forgets that. An owner that then
+/// flushes in another way must not be told again and again.
+#[inline]
+fn take_flush(batch: &mut Batch) -> bool {
+    let has_failed: bool = !batch.is_empty();
+    if has_failed {
+        batch.advance(0);
+    }
+    has_failed
 }

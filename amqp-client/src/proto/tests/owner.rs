@@ -199,6 +199,10 @@ fn a_failed_flush_is_repeated_until_it_succeeds_or_the_transport_ends() {
             assert!(batch.write_to(&mut stream).is_err());
             assert!(!bytes::Buf::has_remaining(&batch) && !batch.is_empty());
         }
+        // An owner that flushes by itself is told once.
+        assert!(connection.poll_transmit(now, &mut batch));
+        assert!(!connection.poll_transmit(now, &mut batch));
+        assert!(batch.write_to(&mut stream).is_err());
         // An owner that looks only at the bytes still gets the next ones.
         session.publish(id, plain("b"));
         let connection = &mut session.conn;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Wake, Waker, ready};
+use std::task::{Context, Poll, Wake, Waker};
 
 use amqp_codec::content::Property;
 use futures_core::Stream;
@@ -16,7 +16,6 @@ use tracing::Instrument;
 use super::Publisher;
 use crate::client::publish::failure::{FailureReason, NotSentReason, PublishFailure, Published};
 use crate::client::publish::prepare::id_origin;
-use crate::driver::poll_time_slice;
 use crate::message::{IdOrigin, Publication};
 
 /// A sink that publishes messages, and a stream of their outcomes. Made by [`Publisher::sink`].
@@ -184,7 +183,6 @@ impl Sink<Publication> for PublishSink {
     type Error = Infallible;
 
     fn poll_ready(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        ready!(poll_time_slice(cx));
         let limit = self.concurrency;
         self.poll_running(limit, cx)
     }
@@ -220,7 +218,6 @@ impl Stream for PublishSink {
 
     /// Returns the next outcome, or `None` once the sink is closed and all outcomes have been read.
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        ready!(poll_time_slice(cx));
         store_waker(&self.wakers.reader, cx.waker());
         self.collect();
         let is_ordered: bool = self.publisher.options.policy.keeps_order;
