@@ -220,7 +220,7 @@ impl ClientOptions {
     ///   that feeds its own queue, while health stays ready. Subscribe again, or raise the limit.
     /// - A quorum queue leaves pending dead letters and delayed retries out of its length, but
     ///   counts them against its limit. If the topology gives a queue at-least-once dead letters or
-    ///   delayed retries, commits therefore always stop at 80%, even those of its own consumer.
+    ///   delayed retries, every commit therefore fails while it is above 80%, even one of its own consumer.
     /// - Behind a plugin's exchange, or one that is not in the topology, a message counts for every
     ///   bound queue.
     ///

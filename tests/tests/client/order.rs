@@ -221,7 +221,7 @@ mod unsent_batch {
                 false => Publication::new("", &queue.name, numbered(*number)),
             };
             let mut batches = [0..500, 500..1000].map(Vec::from_iter);
-            for _ in 0..5 {
+            for _ in 0..6 {
                 for rest in &mut batches {
                     let all = rest.iter().map(|number| publication(number).unwrap());
                     let outcomes = publish(Way::Batch, &publisher, all.collect()).await;
@@ -244,7 +244,7 @@ mod unsent_batch {
             let message = numbered(0).user_id(user);
             vec![Publication::new("", "work", message).unwrap(); 1000]
         };
-        for _ in 0..2 {
+        for _ in 0..3 {
             let outcomes = publish(Way::Batch, &publisher, alike("nobody")).await;
             assert_eq!(word(&outcomes[9 * 16]), "no channel");
         }

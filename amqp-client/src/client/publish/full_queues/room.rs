@@ -99,8 +99,8 @@ impl NoRoom {
                  ClientOptions::skip_full_queue_check turns this check off"
             ),
             NoRoom::MayHideMessages => "it is above 80% of its limit, and dead letters or delayed \
-                 retries may fill the rest unseen; raise the limit, or set \
-                 ClientOptions::skip_full_queue_check"
+                 retries may fill the rest unseen; commit again when it is shorter, or use a \
+                 Publisher"
                 .to_owned(),
             NoRoom::GateMayBeShut => "it is above 80% of its limit and others use it too, so it \
                  may drop them unreported; wait until it is shorter, or subscribe again"

@@ -34,11 +34,12 @@ const MAX_PASSES: usize = 8;
 /// fails as [`NotSent`](FailureReason::NotSent), so you can publish the failures again in their
 /// order. If no message is in doubt, the rest waits for a new channel.
 ///
-/// A message that the broker refuses, such as one with a wrong `user_id`, also ends the channel. If
-/// you publish the failures again as a batch, with the same client, that batch goes on past the
-/// refused message. Each further batch sends fewer messages along with it, and after about five
-/// batches only that message fails. On the way, the order is lost and messages can arrive twice.
-/// The batch of an ordered publisher keeps the order.
+/// A message that the broker refuses, such as one with a wrong `user_id`, also ends the channel. At
+/// first it fails as [`Unknown`](FailureReason::Unknown), like the messages around it. To get those
+/// through, put every failure that is not [`Invalid`](FailureReason::Invalid) into a new batch of
+/// the same client, until none is left. That takes about six batches, because each sends fewer
+/// messages along with the refused one. The order is then lost, and a message can arrive once for
+/// each batch. The batch of an ordered publisher finds the refused message by itself, and stops there.
 ///
 /// ```no_run
 /// # async fn example(client: amqp_client::Client) {
@@ -67,17 +68,15 @@ impl Publisher {
         }
     }
 
-    /// Isolates a message of a batch if it is a suspect. Returns how many can be in flight with it.
-    fn continue_search(&self, publish: &mut Publish) -> usize {
-        let Some(window) = self.queue.search.lock().take(publish.publication()) else {
-            return self.options.confirm.max_in_flight;
-        };
+    /// Isolates a message of a batch if it is a suspect, and returns its window.
+    fn continue_search(&self, publish: &mut Publish) -> Option<usize> {
+        let window: usize = self.queue.search.lock().take(publish.publication())?;
         let scope: Scope = Scope::Channel;
         publish.attempts.history.phase = RetryPhase::Isolated { scope, window };
         if let Some(lane) = &self.options.own_lane {
             lane.passes.store(MAX_PASSES, Ordering::Relaxed);
         }
-        window
+        Some(window)
     }
 }
 
@@ -112,14 +111,14 @@ impl Batch {
             let number: u64 = publisher.queue.next_number();
             let mut publish: Box<Publish> =
                 Publish::new(client, options, number, publication, origin, began);
-            let window: usize = publisher.continue_search(&mut publish);
+            let window: Option<usize> = publisher.continue_search(&mut publish);
             let original: Arc<Publication> = publish.original.clone();
             let ticket = Ticket::if_valid(&publisher, publish, invalid);
             started.push((id, record, original, window, ticket));
         }
         let mut results = Vec::with_capacity(started.len());
         let mut ending: Option<UsageError> = None;
-        let mut suspects: Vec<(u64, usize)> = Vec::new();
+        let mut suspects: Vec<(u64, Option<usize>)> = Vec::new();
         for (id, record, original, window, ticket) in started {
             let mut result: Result<(), FailureReason> = async { ticket?.result().await }.await;
             if !options.policy.keeps_order {
@@ -132,8 +131,9 @@ impl Batch {
             results.push(record.end(id, result.map_err(failure)));
         }
         let search: &mut Search = &mut publisher.queue.search.lock();
-        for (suspect, window) in &suspects {
-            search.add(*suspect, suspects.len().min(*window));
+        let together: usize = suspects.len().min(options.confirm.max_in_flight);
+        for (suspect, window) in suspects {
+            search.add(suspect, together, window);
         }
         results
     }

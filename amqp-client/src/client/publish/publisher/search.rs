@@ -29,14 +29,19 @@ struct Suspects {
 }
 
 impl Search {
-    /// Notes a message that has failed with up to `together` messages in flight.
-    pub(super) fn add(&mut self, suspect: u64, together: usize) {
+    /// Notes a message that has failed with up to `together` messages in flight. After its first
+    /// failure it may go with as many again, because the program may have corrected the cause.
+    pub(super) fn add(&mut self, suspect: u64, together: usize, earlier_window: Option<usize>) {
+        let window: usize = match earlier_window {
+            Some(earlier) => earlier.min(together).div_ceil(SEARCH_FACTOR),
+            None => together,
+        };
         if self.0.len() == MAX_SUSPECTS {
             self.0.clear();
         }
         let suspects: &mut Suspects = self.0.entry(suspect).or_default();
         suspects.count += 1;
-        suspects.window = suspects.window.max(together.div_ceil(SEARCH_FACTOR));
+        suspects.window = suspects.window.max(window);
     }
 
     /// If a message is a suspect, forgets that, and returns how many may be in flight with it.
