@@ -76,7 +76,7 @@ pub struct Confirms {
     pub(super) reported: Reported,
 }
 
-/// The clone's `wait_for_confirms` skips the outcomes that any handle has already reported.
+/// The clone's `wait_for_confirms` skips the outcomes that the original has already reported.
 impl Clone for Confirms {
     fn clone(&self) -> Self {
         Confirms {

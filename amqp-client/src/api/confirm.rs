@@ -3,9 +3,9 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
-use crate::driver::{ChannelCore, PublishSpan};
+use crate::driver::{ChannelCore, Patience, PublishSpan, Yielding};
 use crate::outcome::Outcome;
 use crate::proto::PublishSeq;
 
@@ -24,6 +24,7 @@ pub struct Confirm {
     /// The state needed to wait for the outcome. `None` once the future has completed.
     waiting: Option<Waiting>,
     seq: PublishSeq,
+    yielding: Yielding,
 }
 
 /// The state of a [`Confirm`] that still waits for its outcome.
@@ -39,6 +40,7 @@ impl Confirm {
         Confirm {
             waiting: Some(Waiting { core, span }),
             seq,
+            yielding: Yielding::default(),
         }
     }
 
@@ -83,6 +85,10 @@ impl Future for Confirm {
             .waiting
             .as_ref()
             .expect("a confirm is not polled after it has completed");
+        ready!(
+            self.yielding
+                .poll(cx, Patience::Reading, || Some(core.shared()))
+        );
         // This is the fast path, because nearly every publish is acked.
         if core.take_acked(self.seq) {
             self.complete(&Outcome::Acked);

@@ -11,7 +11,7 @@ use super::{Channel, Events};
 use crate::auth::Secret;
 use crate::config::ConnectOptions;
 use crate::driver::discards::Discards;
-use crate::driver::{self, ConnectionCore, close_result};
+use crate::driver::{self, ConnectionCore, Shared, close_result};
 use crate::error::{Closed, Error, UsageError};
 use crate::names::short;
 use crate::proto::{Behaviour, ServerInfo};
@@ -253,6 +253,10 @@ impl Connection {
     /// Whether a consumer's full buffer keeps even the answer to a call from being read.
     pub(crate) fn is_deaf(&self) -> bool {
         self.core.shared().is_deaf()
+    }
+
+    pub(crate) fn shared(&self) -> Arc<Shared> {
+        self.core.shared().clone()
     }
 
     pub(crate) fn broker(&self) -> Behaviour {

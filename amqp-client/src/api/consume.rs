@@ -15,7 +15,8 @@ use crate::declare::StreamOffset;
 use crate::declare::builder::{FirstError, argument_setters};
 use crate::declare::checked::check_finite;
 use crate::driver::{
-    Bounds, Call, ChannelCore, ConsumerEnd, DeliveryBatch, Overflow, View, process_span,
+    Bounds, Call, ChannelCore, ConsumerEnd, DeliveryBatch, Overflow, Patience, View, Yielding,
+    process_span,
 };
 use crate::error::{Error, UsageError};
 use crate::proto::{ConsumerId, STREAM_OFFSET};
@@ -227,6 +228,7 @@ pub struct Consumer {
     on_drop: OnDrop,
     /// What the messages that were too large have left of the prefetch limit. 0 without a limit.
     prefetch_left: u16,
+    yielding: Yielding,
 }
 
 impl Consumer {
@@ -270,6 +272,7 @@ impl Consumer {
             cancelled_by_server: false,
             on_drop: consume.on_drop(),
             prefetch_left: consume.bounds().prefetch.unwrap_or(0),
+            yielding: Yielding::default(),
         }
     }
 
@@ -360,6 +363,22 @@ impl Consumer {
         Poll::Ready(Ok(Delivery::new(self.core.clone(), next, self.on_drop)))
     }
 
+    /// Call this before [`poll_delivery`](Self::poll_delivery).
+    #[inline(always)]
+    pub(crate) fn poll_yield(&self, cx: &Context<'_>) -> Poll<()> {
+        self.yielding
+            .poll(cx, Patience::Reading, || Some(self.core.shared()))
+    }
+
+    /// For work on a delivery that runs in a task of its own. Many such tasks can end their yields
+    /// together, so each checks again.
+    #[inline]
+    pub(crate) fn poll_yield_with(&self, yielding: &Yielding, cx: &Context<'_>) -> Poll<()> {
+        let poll = || yielding.poll(cx, Patience::Reading, || Some(self.core.shared()));
+        std::task::ready!(poll());
+        poll()
+    }
+
     /// Reports a message that is too large. An error would make most programs end the consumer,
     /// which costs the prefetched messages a delivery attempt, so there is one only if none are left.
     #[cold]
@@ -380,6 +399,7 @@ impl Stream for Consumer {
     type Item = Result<Delivery, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        std::task::ready!(self.poll_yield(cx));
         Poll::Ready(match std::task::ready!(self.poll_delivery(cx)) {
             Ok(delivery) if delivery.is_too_large() => {
                 Some(Err(std::task::ready!(self.pass_over(delivery, cx))))

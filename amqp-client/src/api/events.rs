@@ -6,18 +6,20 @@ use std::task::{Context, Poll, ready};
 
 use futures_core::Stream;
 
-use crate::driver::{Event, Watcher};
+use crate::driver::{Event, Patience, Watcher, Yielding};
 
 /// A subscription to the events of a connection. It yields only the events that occur after it was created.
 /// It implements [`Stream`], and does not keep the connection open.
 pub struct Events {
     /// The source of the events. `None` once no more events can arrive.
     watcher: Option<Watcher>,
+    yielding: Yielding,
 }
 
 impl Events {
     pub(super) fn new(watcher: Option<Watcher>) -> Self {
-        Events { watcher }
+        let yielding: Yielding = Yielding::default();
+        Events { watcher, yielding }
     }
 
     /// Waits for the next event. Returns `None` once the connection has ended and all events have been read.
@@ -36,6 +38,10 @@ impl Stream for Events {
         let Some(watcher) = &self.watcher else {
             return Poll::Ready(None);
         };
+        ready!(
+            self.yielding
+                .poll(cx, Patience::Reading, || Some(watcher.shared()))
+        );
         let event: Event = ready!(watcher.poll(cx));
         if let Event::Closed(_) = event {
             self.watcher = None;

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 use amqp_codec::{ShortStr, TooLong};
 
 use super::channel::{Channel, Mode};
-use crate::driver::PublishSpan;
+use crate::driver::{Patience, PublishSpan, Yielding};
 use crate::error::{NotSent, PublishError};
 use crate::message::{IdOrigin, Message, Publication, Unsent};
 use crate::names::{owned, placeholder_error};
@@ -19,7 +19,8 @@ impl<M: Mode> Channel<M> {
     /// Waits while too many publishes are unconfirmed, while the outgoing buffer is full, or while the broker has
     /// blocked the connection. The wait is limited to 30 seconds, unless
     /// [`ConfirmOptions::wait`](crate::ConfirmOptions::wait) sets another limit. Waiting tasks are woken in the order
-    /// of their calls, but a new publish may overtake them.
+    /// of their calls, but a new publish may overtake them. A publish also lets the runtime run first if the program
+    /// has kept the connection's task from running for a whole heartbeat interval.
     ///
     /// When the call succeeds, the message is in the outgoing buffer. The message may be lost if the program exits
     /// before [`flush`](Self::flush) or [`Connection::close`](super::Connection::close) returns.
@@ -68,6 +69,7 @@ impl<M: Mode> Channel<M> {
             channel: self,
             unsent: Unsent::new(publication),
             slow_path: name_error.map(|error| Box::new(SlowPath::Refused((*error).into()))),
+            yielding: Yielding::default(),
         }
     }
 
@@ -86,6 +88,7 @@ impl<M: Mode> Channel<M> {
             channel: self,
             unsent: Unsent::new(publication),
             slow_path: name_error.map(|error| Box::new(SlowPath::Refused(error.into()))),
+            yielding: Yielding::default(),
         }
     }
 
@@ -114,6 +117,7 @@ impl<M: Mode> Channel<M> {
         if let Some(SlowPath::Refused(reason)) = slow_path.map(|slow_path| *slow_path) {
             return Err(PublishError::new(reason, unsent.take()));
         }
+        self.mode.note_publish();
         let span: PublishSpan = PublishSpan::begin(self.core.id().number, &mut unsent);
         match self.core.publish(&mut unsent) {
             Ok(published) => Ok(M::sent(&self.core, published, span)),
@@ -132,6 +136,7 @@ pub struct Publish<'c, M> {
     unsent: Unsent,
     /// The state of a publish that could not be sent immediately. `None` on the fast path.
     slow_path: Option<Box<SlowPath>>,
+    yielding: Yielding,
 }
 
 enum SlowPath {
@@ -146,13 +151,20 @@ impl<M: Mode> Future for Publish<'_, M> {
 
     /// # Panics
     /// If polled again after it has completed.
-    #[inline]
+    // Without `always`, this method is not inlined, which costs each publish a call.
+    #[inline(always)]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
         if this.slow_path.is_some() {
             return this.poll_slow_path(cx);
         }
         let core = &this.channel.core;
+        // This comes first, because a future that is dropped while it is pending must send nothing.
+        std::task::ready!(
+            this.yielding
+                .poll(cx, Patience::Publishing, || Some(core.shared()))
+        );
+        this.channel.mode.note_publish();
         let span = PublishSpan::begin(core.id().number, &mut this.unsent);
         match core.publish(&mut this.unsent) {
             Ok(published) => Poll::Ready(Ok(M::sent(core, published, span))),

@@ -1,7 +1,7 @@
 //! Which outcomes `wait_for_confirms` has reported, on one handle and on its whole channel.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 
@@ -12,11 +12,10 @@ use crate::counts::Counts;
 pub(super) struct Reported {
     by_handle: Mutex<Counts>,
     by_any_handle: Arc<Mutex<Counts>>,
-    /// Where the next clone begins if the handle has published since the last one was made. A wait
-    /// of another handle must not hide those publishes from it.
-    before_publish: Mutex<Option<Counts>>,
-    /// Whether `before_publish` is set, so that a publish need not take its lock.
+    /// Whether the handle or its original has published since its last wait.
     has_published: AtomicBool,
+    /// What any handle had reported when this clone was made.
+    before_clone: Counts,
 }
 
 impl Reported {
@@ -30,31 +29,33 @@ impl Reported {
         counts.since(&advance(&self.by_handle, counts))
     }
 
+    /// Notes that a wait has reported all publishes of the channel.
+    pub(super) fn note_all_reported(&self) {
+        self.has_published.store(false, Relaxed);
+    }
+
+    /// Call this before each attempt to publish.
     #[inline]
     pub(super) fn note_publish(&self) {
-        if !self.has_published.load(Ordering::Relaxed) {
+        if !self.has_published.load(Relaxed) {
             self.note_first_publish();
         }
     }
 
+    /// A clone that publishes is there for its own messages, so it skips what was reported before
+    /// its time. One that only waits may do so for any handle, and skips nothing.
     #[cold]
     fn note_first_publish(&self) {
-        let mut before_publish = self.before_publish.lock();
-        before_publish.get_or_insert(*self.by_any_handle.lock());
-        self.has_published.store(true, Ordering::Relaxed);
+        advance(&self.by_handle, self.before_clone);
+        self.has_published.store(true, Relaxed);
     }
 
-    /// Returns the state of a new clone, which takes over the publishes of this handle.
     pub(super) fn for_clone(&self) -> Reported {
-        let mut before_publish = self.before_publish.lock();
-        self.has_published.store(false, Ordering::Relaxed);
-        let inherited: Option<Counts> = before_publish.take();
-        let start: Counts = inherited.unwrap_or_else(|| *self.by_any_handle.lock());
         Reported {
-            by_handle: Mutex::new(later(start, self.by_handle())),
+            by_handle: Mutex::new(self.by_handle()),
             by_any_handle: self.by_any_handle.clone(),
-            before_publish: Mutex::new(inherited),
-            has_published: AtomicBool::new(inherited.is_some()),
+            has_published: AtomicBool::new(self.has_published.load(Relaxed)),
+            before_clone: *self.by_any_handle.lock(),
         }
     }
 }
@@ -63,10 +64,6 @@ impl Reported {
 fn advance(reported: &Mutex<Counts>, counts: Counts) -> Counts {
     let mut reported = reported.lock();
     let old: Counts = *reported;
-    *reported = later(old, counts);
+    *reported = std::cmp::max_by_key(old, counts, Counts::settled);
     old
-}
-
-fn later(first: Counts, second: Counts) -> Counts {
-    std::cmp::max_by_key(first, second, Counts::settled)
 }

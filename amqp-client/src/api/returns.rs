@@ -2,11 +2,11 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use futures_core::Stream;
 
-use crate::driver::ChannelCore;
+use crate::driver::{ChannelCore, Patience, Yielding};
 use crate::outcome::Returned;
 
 /// The number of returned messages that were dropped because they were not read in time.
@@ -25,11 +25,16 @@ pub struct Returns {
     core: Arc<ChannelCore>,
     /// Identifies the stream's waker. `None` until the stream waits.
     key: Option<u64>,
+    yielding: Yielding,
 }
 
 impl Returns {
     pub(super) fn new(core: Arc<ChannelCore>) -> Self {
-        Returns { core, key: None }
+        Returns {
+            core,
+            key: None,
+            yielding: Yielding::default(),
+        }
     }
 }
 
@@ -37,7 +42,12 @@ impl Stream for Returns {
     type Item = Result<Returned, Missed>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Returns { core, key } = self.get_mut();
+        let Returns {
+            core,
+            key,
+            yielding,
+        } = self.get_mut();
+        ready!(yielding.poll(cx, Patience::Reading, || Some(core.shared())));
         let returned = core.poll_returned(key, cx);
         returned.map(|item| item.map(|item| item.map_err(Missed)))
     }

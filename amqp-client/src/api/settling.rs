@@ -11,12 +11,13 @@ impl ConfirmChannel {
     /// Waits until all earlier publishes on the channel have their outcomes. Returns the number of acks since the last
     /// call on this handle. Publishes through other handles of the channel are included.
     ///
-    /// A new clone skips the outcomes that any handle has reported, but not those of the publishes
-    /// that its original has made since it was last cloned or waited on.
+    /// A clone that publishes skips the outcomes that any handle had reported when it was made, so
+    /// the failure of one request does not fail all later ones. It skips none if its original had
+    /// published since its own last wait.
     ///
     /// If tasks share a handle, all calls that overlap report a failure, but a call that begins
-    /// after them does not. So `Ok` does not prove that the caller's own messages were acked. Give
-    /// each task a clone, or await the [`Confirm`](super::Confirm) of each publish.
+    /// after them does not. A task with a clone of its own never misses its failure, but may also get
+    /// that of another task. To know what became of one message, await its [`Confirm`](super::Confirm).
     ///
     /// Each [`Confirm`](super::Confirm) still yields its own outcome after this call.
     ///
@@ -36,7 +37,11 @@ impl ConfirmChannel {
         {
             return Err(self.core.shared().timed_out(Operation::Confirms, deadline));
         }
-        let counts: Counts = self.status().counts;
+        let status: ConfirmStatus = self.status();
+        let counts: Counts = status.counts;
+        if status.last == last.0 {
+            self.mode.reported.note_all_reported();
+        }
         let new: Counts = self.mode.reported.report(counts);
         // An ack counts for one call. A failure counts for each call that was waiting.
         let since_start: Counts = counts.since(&reported_before);

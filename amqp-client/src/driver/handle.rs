@@ -132,6 +132,10 @@ pub(crate) struct Watcher {
 }
 
 impl Watcher {
+    pub(crate) fn shared(&self) -> &Arc<Shared> {
+        &self.shared
+    }
+
     pub(crate) fn poll(&self, cx: &mut Context<'_>) -> Poll<Event> {
         self.shared
             .poll(cx, |state, wakeup| state.poll_watched(self.key, wakeup))

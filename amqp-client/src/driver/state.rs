@@ -11,6 +11,7 @@ mod overflow;
 mod publishes;
 mod requests;
 mod returns;
+mod turns;
 mod unread;
 mod waiting;
 mod watch;
@@ -32,6 +33,7 @@ pub use self::overflow::Overflow;
 pub(crate) use self::publishes::OutcomeWaker;
 use self::requests::RequestSlot;
 use self::returns::{ReturnTotals, ReturnsQueue};
+pub(super) use self::turns::Turns;
 use self::waiting::{Queue, RoomWaiters};
 use super::discards::Discards;
 use super::event::Event;
@@ -220,6 +222,7 @@ fn unlock(mut state: MutexGuard<'_, State>, wake_task: bool) {
 pub(super) struct State {
     pub(super) conn: Connection<OutcomeWaker>,
     pub(super) discards: Discards,
+    pub(super) turns: Turns,
     /// Work to do after the state is unlocked.
     later: Later,
     /// A scratch buffer for settled publishes whose futures must be woken. It is kept to reuse its allocation.
@@ -272,6 +275,7 @@ impl State {
         State {
             conn,
             discards: Discards::default(),
+            turns: Turns::default(),
             later: Later::default(),
             settled: VecDeque::new(),
             delivered: VecDeque::new(),

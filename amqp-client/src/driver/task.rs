@@ -284,6 +284,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
         let (batch, waker) = (&mut self.batch, cx.waker());
         let read_deadline = self.write_failure.as_ref().map(|failure| failure.until);
         let next = self.shared.with_task(&mut self.later, |state| {
+            state.turns.of_task = Some(now);
             state.conn.start_confirm_timeouts(now);
             // Wakes the futures that wait for confirms or for room to publish, even if there is more input to read.
             // Otherwise they could sleep until their deadlines.

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::{Instant, advance, sleep};
 
 /// How many messages a slow loop handles.
@@ -16,27 +17,46 @@ pub fn work() {
     let _ = pin!(advance(Duration::from_millis(200))).poll(&mut Context::from_waker(Waker::noop()));
 }
 
-/// A task that needs the runtime's timer, as a connection does for its heartbeats.
-pub struct Ticker(Arc<Mutex<Instant>>);
+/// Tells how long other tasks and the runtime's timer have had to wait.
+pub struct Ticker {
+    /// Wakes the task, as an ack wakes that of a connection.
+    wake: watch::Sender<()>,
+    last_run: Arc<Mutex<Instant>>,
+    last_tick: Arc<Mutex<Instant>>,
+}
 
 impl Ticker {
     /// The task ends after the ticker is dropped.
     pub fn start() -> Ticker {
-        let last_tick = Arc::new(Mutex::new(Instant::now()));
-        let weak = Arc::downgrade(&last_tick);
+        let (wake, mut woken) = watch::channel(());
+        let [last_run, last_tick] = [(); 2].map(|()| Arc::new(Mutex::new(Instant::now())));
+        let (run, tick) = (last_run.clone(), last_tick.clone());
+        let mut timer = Box::pin(sleep(Duration::from_millis(10)));
         tokio::spawn(async move {
-            while let Some(last_tick) = weak.upgrade() {
-                sleep(Duration::from_millis(10)).await;
-                *last_tick.lock().unwrap() = Instant::now();
+            loop {
+                tokio::select! {
+                    biased;
+                    () = &mut timer => {
+                        *tick.lock().unwrap() = Instant::now();
+                        timer.set(sleep(Duration::from_millis(10)));
+                    }
+                    changed = woken.changed() => if changed.is_err() { return },
+                }
+                *run.lock().unwrap() = Instant::now();
             }
         });
-        Ticker(last_tick)
+        Ticker {
+            wake,
+            last_run,
+            last_tick,
+        }
     }
 
-    /// Fails if the timer is 2 s late.
+    /// For a heartbeat of 2 s. A timer fires in one yield, and its task may run only in the next.
     pub fn assert_on_time(&self) {
-        let late = self.0.lock().unwrap().elapsed();
-        assert!(late < Duration::from_secs(2), "the timer is {late:?} late");
+        self.wake.send_replace(());
+        let late = [&self.last_run, &self.last_tick].map(|last| last.lock().unwrap().elapsed());
+        assert!(late[0].as_secs() < 3 && late[1].as_secs() < 5, "{late:?}");
     }
 }
 

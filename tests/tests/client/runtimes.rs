@@ -232,7 +232,7 @@ async fn subscriptions_let_the_runtime_run_between_slow_messages() {
     drop((subscription, held));
     let mut subscription = consume(&client, "work").await;
     assert_runtime_runs(async || _ = subscription.next().await.unwrap().ack()).await;
-    assert!(broker.queue("work").unacked() < 5);
+    assert!(broker.queue("work").unacked() < MESSAGES / 4);
 }
 
 #[tokio::test(start_paused = true)]

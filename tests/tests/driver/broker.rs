@@ -42,6 +42,8 @@ pub(crate) struct Rules {
     pub(crate) delay: Duration,
     /// How many messages follow each consume-ok at once.
     pub(crate) deliver: u64,
+    /// If set, a heartbeat follows each method, and each silence of this length.
+    pub(crate) heartbeat: Option<Duration>,
     /// The answer to each publish on a channel in confirm mode.
     pub(crate) verdict: fn(u64) -> Verdict,
 }
@@ -63,6 +65,7 @@ impl Default for Rules {
             mute: Vec::new(),
             delay: Duration::ZERO,
             deliver: 0,
+            heartbeat: None,
             verdict: |_| Verdict::Ack,
         }
     }
@@ -86,7 +89,11 @@ impl AutoBroker {
 async fn serve(mut server: Server, rules: Rules) -> (Record, Server) {
     let mut record = Record::default();
     loop {
-        let (on, method) = match server.receive(FOREVER).await {
+        if rules.heartbeat.is_some() {
+            server.peer().send_heartbeat().await;
+        }
+        let (on, method) = match server.receive(rules.heartbeat.unwrap_or(FOREVER)).await {
+            Received::Silence if rules.heartbeat.is_some() => continue,
             Received::Method(on, method) => (on, method),
             Received::End => return (record, server),
             other => panic!("{other:?}\n{}", server.peer().transcript()),

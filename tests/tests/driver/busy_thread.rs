@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use super::broker::{AutoBroker, Rules, Verdict};
 use super::pipe::switchable;
-use super::support::{PIPE, connected, connected_with, mandatory, poll_once, settle};
+use super::support::{PIPE, connected_with, mandatory, poll_once, settle};
 
 fn rules() -> Rules {
     Rules {
@@ -24,11 +24,19 @@ fn rules() -> Rules {
     }
 }
 
-async fn open(heartbeat: u16, rules: Rules) -> (AutoBroker, Connection) {
+fn greeting(heartbeat: u16) -> Greeting {
     let mut greeting = Greeting::default();
     greeting.tune.heartbeat = heartbeat;
-    let (peer, connection) = connected_with(PIPE, greeting, ConnectOptions::new()).await;
-    (AutoBroker::start(peer, rules), connection)
+    greeting
+}
+
+async fn open(heartbeat: u16, rules: Rules) -> (AutoBroker, Connection) {
+    let (peer, connection) = connected_with(PIPE, greeting(heartbeat), ConnectOptions::new()).await;
+    let heartbeat = Some(Duration::from_millis(500));
+    (
+        AutoBroker::start(peer, Rules { heartbeat, ..rules }),
+        connection,
+    )
 }
 
 /// A consumer whose deliveries have all arrived.
@@ -40,9 +48,9 @@ async fn filled(connection: &Connection) -> Consumer {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_reader_sends_each_ack_in_any_kind_of_task() {
+async fn a_slow_reader_sends_its_acks_in_any_kind_of_task() {
     let read = || async {
-        let (broker, connection) = open(0, rules()).await;
+        let (broker, connection) = open(2, rules()).await;
         let mut consumer = filled(&connection).await;
         let ticker = Ticker::start();
         for _ in 0..MESSAGES {
@@ -53,7 +61,7 @@ async fn a_slow_reader_sends_each_ack_in_any_kind_of_task() {
         }
         connection.close().await.unwrap();
         let acks = broker.ended().await.count(MethodId::BASIC_ACK);
-        assert!(acks >= MESSAGES - 2, "{acks}");
+        assert!(acks >= 5, "{acks}");
     };
     read().await;
     tokio::spawn(read()).await.unwrap();
@@ -94,7 +102,7 @@ async fn slow_publishes_and_confirms_let_the_runtime_run() {
 #[tokio::test(start_paused = true)]
 async fn slow_readers_of_returns_let_the_runtime_run() {
     let verdict = |_| Verdict::Return;
-    let (_broker, connection) = open(0, Rules { verdict, ..rules() }).await;
+    let (_broker, connection) = open(2, Rules { verdict, ..rules() }).await;
     let channel = connection.open_channel().await.unwrap();
     let channel = channel.confirm_select().await.unwrap();
     let mut returns = channel.returns();
@@ -107,14 +115,18 @@ async fn slow_readers_of_returns_let_the_runtime_run() {
 
 #[tokio::test(start_paused = true)]
 async fn slow_readers_of_events_let_the_runtime_run() {
-    let (mut peer, connection) = connected().await;
+    let (mut peer, connection) = connected_with(PIPE, greeting(2), ConnectOptions::new()).await;
     let mut events = connection.events();
     for _ in 0..MESSAGES / 2 {
         peer.send(0, connection::Blocked::default()).await;
         peer.send(0, connection::Unblocked {}).await;
     }
     settle().await;
-    assert_runtime_runs(async || _ = events.next().await.unwrap()).await;
+    assert_runtime_runs(async || {
+        peer.send_heartbeat().await;
+        events.next().await.unwrap();
+    })
+    .await;
 }
 
 /// While a publish is pending, a later call can overtake it.
@@ -129,16 +141,16 @@ async fn a_publish_yields_only_for_heartbeats_and_before_it_sends() {
         confirms.push(confirm.unwrap());
         work();
     }
-    // That is 15 s.
-    assert_eq!(confirms.len(), 75);
+    // That is 60 s.
+    assert_eq!(confirms.len(), 300);
     assert_eq!(confirms.pop().unwrap().await, Outcome::Acked);
     connection.close().await.unwrap();
-    assert_eq!(broker.ended().await.publishes.len(), 75);
+    assert_eq!(broker.ended().await.publishes.len(), 300);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_caller_that_cannot_yield_gets_each_delivery() {
-    let (_broker, connection) = open(0, rules()).await;
+    let (_broker, connection) = open(2, rules()).await;
     let mut consumer = filled(&connection).await;
     for _ in 0..MESSAGES / 2 {
         assert!(consumer.next().now_or_never().is_some());
@@ -156,7 +168,7 @@ async fn a_caller_that_cannot_yield_gets_each_delivery() {
 
 #[tokio::test(start_paused = true)]
 async fn slow_readers_take_turns_and_do_not_time_out() {
-    let (_broker, connection) = open(0, rules()).await;
+    let (_broker, connection) = open(2, rules()).await;
     let read = async |mut consumer: Consumer| {
         for _ in 0..MESSAGES {
             let next = timeout(Duration::from_millis(50), consumer.next()).await;
@@ -167,5 +179,34 @@ async fn slow_readers_take_turns_and_do_not_time_out() {
     let consumers = [filled(&connection).await, filled(&connection).await];
     for reader in consumers.map(|consumer| tokio::spawn(read(consumer))) {
         reader.await.unwrap();
+    }
+    let (first, second) = (filled(&connection).await, filled(&connection).await);
+    tokio::join!(biased; read(first), read(second));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_that_endangers_no_heartbeat_never_yields() {
+    for heartbeat in [0, 60] {
+        let (_broker, connection) = open(heartbeat, rules()).await;
+        let mut consumer = filled(&connection).await;
+        for _ in 0..MESSAGES {
+            assert!(poll_immediate(consumer.next()).await.is_some());
+            work();
+        }
+    }
+}
+
+#[test]
+fn a_blocking_caller_lets_the_runtime_run() {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder.enable_time().start_paused(true).build().unwrap();
+    let _guard = runtime.enter();
+    let (_broker, connection) = runtime.block_on(open(2, rules()));
+    let mut consumer = runtime.block_on(filled(&connection));
+    let ticker = Ticker::start();
+    for _ in 0..MESSAGES {
+        drop(runtime.block_on(consumer.next()).unwrap().unwrap());
+        work();
+        ticker.assert_on_time();
     }
 }

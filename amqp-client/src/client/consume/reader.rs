@@ -1,5 +1,6 @@
 //! Hands the deliveries of a subscription to the application.
 
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
@@ -11,6 +12,7 @@ use super::stream::IsStream;
 use super::stream::position::{Mark, Track};
 use crate::api;
 use crate::client::event::ClientEvent;
+use crate::driver::Yielding;
 
 /// An item of [`Subscription::next_item`](crate::client::Subscription::next_item).
 #[derive(Debug)]
@@ -21,6 +23,18 @@ pub enum Item {
     /// The subscription was interrupted, and resumes after this item. The broker redelivers all
     /// unsettled messages, possibly to other consumers and in a different order.
     Interrupted(Interruption),
+}
+
+/// Yields if the program keeps the delivery's connection from sending heartbeats.
+pub(in crate::client) fn yield_for_heartbeats(delivery: &Delivery) -> impl Future<Output = ()> {
+    let source: Option<&Arc<Source>> = delivery.source();
+    let consumer: Option<&api::Consumer> = source.and_then(|source| source.consumer.as_ref());
+    let yielding: Yielding = Yielding::default();
+    poll_fn(move |cx| {
+        consumer.map_or(Poll::Ready(()), |consumer| {
+            consumer.poll_yield_with(&yielding, cx)
+        })
+    })
 }
 
 /// The part of a subscription that hands out its deliveries. Only one task may read at a time.
@@ -75,6 +89,7 @@ impl Reader {
     #[inline(always)]
     fn poll_message(&self, source: &Source, cx: &mut Context<'_>) -> Poll<api::Delivery> {
         match &source.consumer {
+            Some(consumer) if consumer.poll_yield(cx).is_pending() => source.release(),
             Some(consumer) if !(source.needs_acks() && consumer.is_revoked()) => {
                 match consumer.poll_delivery(cx) {
                     Poll::Ready(Ok(message)) => return Poll::Ready(message),

@@ -17,7 +17,7 @@ use super::stop::Stop;
 use super::waiting_room::Door;
 use crate::api::Consume;
 use crate::client::consume::delivery::Delivery;
-use crate::client::consume::reader::{Reader, heartbeat_slice};
+use crate::client::consume::reader::{Reader, yield_for_heartbeats};
 use crate::client::consume::subscription::Subscription;
 use crate::client::user_code;
 use crate::error::Error;
@@ -151,7 +151,7 @@ where
     E: Display + 'static,
 {
     // The runtime would run dozens of handlers that block before it looks at its sockets.
-    heartbeat_slice(delivery).await;
+    yield_for_heartbeats(delivery).await;
     let call = async {
         let handling = handle(delivery.clone());
         let result = match time_limit {

@@ -112,21 +112,29 @@ async fn waits_that_overlap_on_one_handle_each_report_a_failure() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_clone_skips_the_failures_that_were_reported() {
-    for original_publishes in [false, true] {
-        let (mut peer, _connection, channel, on) = confirming().await;
-        let mut results = Vec::new();
-        for tag in 1..=5 {
-            let early = (!original_publishes).then(|| channel.clone());
-            let _confirms =
-                publish_all(&mut peer, early.as_ref().unwrap_or(&channel), &["x"]).await;
-            match tag {
-                2 => peer.send_nack(on, tag, false).await,
-                _ => peer.send_ack(on, tag, false).await,
-            }
-            let clone = early.unwrap_or_else(|| channel.clone());
-            results.push(clone.wait_for_confirms(MINUTE).await.ok());
+    let (mut peer, _connection, channel, on) = confirming().await;
+    let mut results = Vec::new();
+    for tag in 1..=6 {
+        // An original that has waited for its own publish is no obstacle.
+        let clone = channel.clone();
+        let handle = if tag == 1 { &channel } else { &clone };
+        let _confirms = publish_all(&mut peer, handle, &["x"]).await;
+        match tag {
+            3 => peer.send_nack(on, tag, false).await,
+            _ => peer.send_ack(on, tag, false).await,
         }
-        assert_eq!(results, [Some(1), None, Some(1), Some(1), Some(1)]);
+        results.push(handle.wait_for_confirms(MINUTE).await.ok());
+    }
+    assert_eq!(results, [Some(1), Some(1), None, Some(1), Some(1), Some(1)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_clone_that_only_waits_reports_the_failed_publish_of_another() {
+    let (mut peer, _connection, channel, on) = confirming().await;
+    let _confirms = publish_all(&mut peer, &channel.clone(), &["1"]).await;
+    peer.send_nack(on, 1, false).await;
+    for _ in 0..2 {
+        channel.clone().wait_for_confirms(MINUTE).await.unwrap_err();
     }
 }
 
@@ -142,7 +150,10 @@ async fn a_clone_reports_the_failed_publish_of_its_original() {
             another.wait_for_confirms(MINUTE).await.unwrap_err();
         }
         let clone = channel.clone();
-        for handle in [&clone.clone(), &clone, &channel] {
+        let publishing = channel.clone();
+        let _more = publish_all(&mut peer, &publishing, &["2"]).await;
+        peer.send_ack(on, 2, false).await;
+        for handle in [&clone.clone(), &clone, &publishing, &channel] {
             let error = handle.wait_for_confirms(MINUTE).await.unwrap_err();
             assert_eq!(error.not_acked().unwrap().nacked, 1);
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll, Wake, Waker, ready};
 
 use amqp_codec::content::Property;
 use futures_core::Stream;
@@ -16,6 +16,7 @@ use tracing::Instrument;
 use super::Publisher;
 use crate::client::publish::failure::{FailureReason, NotSentReason, PublishFailure, Published};
 use crate::client::publish::prepare::id_origin;
+use crate::driver::{Patience, Yielding};
 use crate::message::{IdOrigin, Publication};
 
 /// A sink that publishes messages, and a stream of their outcomes. Made by [`Publisher::sink`].
@@ -62,6 +63,9 @@ pub struct PublishSink {
     next_number: u64,
     wakers: Arc<Wakers>,
     is_closed: bool,
+    /// Sender and reader can be two tasks.
+    sender_yielding: Yielding,
+    reader_yielding: Yielding,
 }
 
 /// The wakers to notify when a publish completes. The sender is the task that polls the `Sink`, and the reader is the
@@ -103,11 +107,20 @@ impl Publisher {
             next_number: 0,
             wakers: Arc::default(),
             is_closed: false,
+            sender_yielding: Yielding::default(),
+            reader_yielding: Yielding::default(),
         }
     }
 }
 
 impl PublishSink {
+    fn poll_yield(&self, yielding: &Yielding, cx: &Context<'_>) -> Poll<()> {
+        let session = || self.publisher.client.connections.open_session();
+        yielding.poll(cx, Patience::Reading, || {
+            Some(session()?.main.connection.shared())
+        })
+    }
+
     fn start(&mut self, mut publication: Publication) {
         let (publisher, client) = (self.publisher.clone(), &self.publisher.client);
         let message = &mut publication.message;
@@ -183,6 +196,7 @@ impl Sink<Publication> for PublishSink {
     type Error = Infallible;
 
     fn poll_ready(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        ready!(self.poll_yield(&self.sender_yielding, cx));
         let limit = self.concurrency;
         self.poll_running(limit, cx)
     }
@@ -218,6 +232,7 @@ impl Stream for PublishSink {
 
     /// Returns the next outcome, or `None` once the sink is closed and all outcomes have been read.
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        ready!(self.poll_yield(&self.reader_yielding, cx));
         store_waker(&self.wakers.reader, cx.waker());
         self.collect();
         let is_ordered: bool = self.publisher.options.policy.keeps_order;
