@@ -33,6 +33,7 @@ thread_local! {
     static UNCHECKED: Cell<u8> = const { Cell::new(0) };
     /// The time of the last check, and how many calls it has left unchecked.
     static LAST_CHECK: Cell<Option<(Instant, u8)>> = const { Cell::new(None) };
+    static CHECKS: Cell<u8> = const { Cell::new(0) };
 }
 
 /// How long the task may be kept from running, in quarters of the heartbeat interval. A broker
@@ -81,12 +82,16 @@ impl Yielding {
             && shared.with_turns(|turns, heartbeat| {
                 self.step(turns, heartbeat / 4 * patience as u32, now)
             });
+        let checks: u8 = CHECKS.get();
+        // With a fixed period, all checks of a loop could fall on the same one of its connections.
+        let most: u8 = MAX_UNCHECKED - (checks.wrapping_mul(157) >> 6);
         let unchecked: u8 = match LAST_CHECK.get() {
             Some((at, last)) if !(was_yielding || must_yield) && now < at + QUICK => {
-                (last * 2 + 1).min(MAX_UNCHECKED)
+                (last * 2 + 1).min(most)
             }
             Some(_) | None => 0,
         };
+        CHECKS.set(checks.wrapping_add(1));
         LAST_CHECK.set(Some((now, unchecked)));
         UNCHECKED.set(unchecked);
         if !must_yield {

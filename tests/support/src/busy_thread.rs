@@ -13,8 +13,13 @@ pub const MESSAGES: usize = 40;
 
 /// Takes 200 ms, in which the runtime does not run.
 pub fn work() {
+    work_for(Duration::from_millis(200));
+}
+
+/// Takes this time, in which the runtime does not run.
+pub fn work_for(time: Duration) {
     // The first poll moves the clock.
-    let _ = pin!(advance(Duration::from_millis(200))).poll(&mut Context::from_waker(Waker::noop()));
+    let _ = pin!(advance(time)).poll(&mut Context::from_waker(Waker::noop()));
 }
 
 /// Tells how long other tasks and the runtime's timer have had to wait.

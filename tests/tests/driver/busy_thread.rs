@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use amqp_client::codec::{MethodId, connection};
 use amqp_client::{Channel, ConnectOptions, Connection, Consume, Consumer, Message, Outcome};
-use amqp_test_support::busy_thread::{MESSAGES, Ticker, assert_runtime_runs, work};
+use amqp_test_support::busy_thread::{MESSAGES, Ticker, assert_runtime_runs, work, work_for};
 use amqp_tests::peer::Greeting;
 use futures_util::future::poll_immediate;
 use futures_util::{FutureExt, StreamExt};
@@ -192,6 +192,25 @@ async fn a_reader_that_endangers_no_heartbeat_never_yields() {
         for _ in 0..MESSAGES {
             assert!(poll_immediate(consumer.next()).await.is_some());
             work();
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quick_loop_over_two_connections_minds_the_shorter_heartbeat() {
+    for hasty in [0, 1] {
+        let mut channels = Vec::new();
+        for index in [0, 1] {
+            let (broker, connection) = open(if index == hasty { 2 } else { 0 }, rules()).await;
+            channels.push((connection.open_channel().await.unwrap(), broker, connection));
+        }
+        let ticker = Ticker::start();
+        for _ in 0..800 {
+            for (channel, ..) in &channels {
+                channel.publish("", "q", Message::new("x")).await.unwrap();
+            }
+            work_for(Duration::from_millis(4));
+            ticker.assert_on_time();
         }
     }
 }

@@ -8,6 +8,8 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
+use amqp_codec::basic::Properties;
+
 use crate::client::publish::decision::SEARCH_FACTOR;
 use crate::message::Publication;
 
@@ -60,10 +62,13 @@ impl Search {
     }
 }
 
-/// Leaves out the properties, because a program may build its message again, with another id.
+/// Has only those properties that a program corrects after a refusal. Others, such as the id, may
+/// change whenever it builds its message again.
 pub(super) fn fingerprint(publication: &Publication) -> u64 {
     let body: &[u8] = publication.message.body();
     let prefix: &[u8] = body.get(..BODY_PREFIX).unwrap_or(body);
     let route = (&publication.exchange, &publication.routing_key);
-    BuildHasherDefault::<DefaultHasher>::new().hash_one((route, body.len(), prefix))
+    let properties: Properties<'_> = publication.message.properties();
+    let refusable = (properties.user_id, properties.expiration);
+    BuildHasherDefault::<DefaultHasher>::new().hash_one((route, refusable, body.len(), prefix))
 }
