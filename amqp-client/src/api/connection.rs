@@ -259,6 +259,16 @@ impl Connection {
         self.core.shared().clone()
     }
 
+    /// Whether an open channel could send a request at once.
+    pub(crate) fn has_channel_at_rest(&self) -> bool {
+        self.core.shared().has_channel_at_rest()
+    }
+
+    /// Makes a round trip on an open channel, if there is one.
+    pub(crate) async fn round_trip(&self) -> Result<(), Error> {
+        self.core.shared().round_trip().await
+    }
+
     pub(crate) fn broker(&self) -> Behaviour {
         self.core.broker()
     }

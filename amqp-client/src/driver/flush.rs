@@ -73,6 +73,28 @@ impl Shared {
         }
     }
 
+    /// Whether an open channel could send a request at once.
+    pub(crate) fn has_channel_at_rest(&self) -> bool {
+        self.read(|state| state.conn.channels_to_ask().any(|(_, is_busy)| !is_busy))
+    }
+
+    /// Makes a round trip on an open channel, if possible on one at rest. Does nothing if there is
+    /// no open channel.
+    pub(crate) async fn round_trip(self: &Arc<Self>) -> Result<(), Error> {
+        let choose = |state: &State| {
+            state
+                .conn
+                .channels_to_ask()
+                .min_by_key(|(_, is_busy)| *is_busy)
+        };
+        if let Some((channel, _)) = self.read(choose) {
+            self.start_flush(channel)?
+                .answer(MethodId::CHANNEL_FLOW)
+                .await?;
+        }
+        Ok(())
+    }
+
     fn start_flush(self: &Arc<Self>, channel: ChannelId) -> Result<Call, UsageError> {
         let flush = |state: &mut State, request| {
             state.conn.channel(channel)?.flush(request);

@@ -234,6 +234,16 @@ impl<P: PublishData> Connection<P> {
         self.channels.iter().flatten().count()
     }
 
+    /// The open channels, each with whether a new request would wait behind another one.
+    pub(crate) fn channels_to_ask(&self) -> impl Iterator<Item = (ChannelId, bool)> {
+        let open = self
+            .channels
+            .iter()
+            .flatten()
+            .filter(|channel| channel.is_open());
+        open.map(|channel| (channel.id, channel.has_request()))
+    }
+
     /// Returns the status of a channel's publishes, or `None` if the channel is not in confirm mode or has ended. Also
     /// works while the connection is closing.
     pub fn confirm_status(&self, id: ChannelId) -> Option<ConfirmStatus> {

@@ -18,7 +18,7 @@ use crate::client::topology::key::Key;
 use crate::config::ConnectOptions;
 use crate::driver::Event;
 use crate::error::reason::{Denial, Reason};
-use crate::error::{Closed, Error, ErrorKind};
+use crate::error::{Closed, Error, ErrorKind, Initiator};
 
 /// How often unused channels and connections are closed. What is used now and then stays open.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -182,9 +182,13 @@ pub(super) async fn keep_second(
 /// Whatever has ended the second connection may have ended the main one unnoticed. The broker may
 /// then lack our bindings, and would confirm messages that miss their queues.
 async fn wait_for_main(main: &Pool) {
-    // A silence ends with its alarm, or with the connection.
-    let is_silence = |error: Error| error.kind() == ErrorKind::Timeout;
-    let answer = async { while main.channel().await.is_err_and(is_silence) {} };
+    // A silence ends with its alarm, or with the connection. The owner of a channel may close it
+    // before the answer.
+    let is_unanswered = |error: Error| match error.closed() {
+        Some(closed) => closed.initiator != Initiator::Server && main.connection.is_open(),
+        None => error.kind() == ErrorKind::Timeout,
+    };
+    let answer = async { while main.round_trip().await.is_err_and(is_unanswered) {} };
     // The handler that would end a stall may wait for a confirm.
     let out_of_reach = async {
         sleep(STALL_CHECK_INTERVAL).await;
@@ -192,7 +196,7 @@ async fn wait_for_main(main: &Pool) {
             sleep(STALL_CHECK_INTERVAL).await;
         }
         // Only another write can notice the reset that the question may have drawn.
-        drop(timeout(Duration::ZERO, main.channel()).await);
+        drop(timeout(Duration::ZERO, main.round_trip()).await);
     };
     tokio::select! {
         biased;

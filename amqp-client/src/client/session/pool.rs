@@ -146,6 +146,19 @@ impl Pool {
         self.in_turn(Purpose::Other, start).await?.await
     }
 
+    /// Makes a round trip, and never waits for a free channel. Does nothing if no channel is open
+    /// and none is free.
+    pub(in crate::client) async fn round_trip(&self) -> Result<(), Error> {
+        // A new channel is the second choice, because it may exceed a limit that is not known yet.
+        if !self.connection.has_channel_at_rest() {
+            self.budget.release_closed().await;
+            if let Ok(opening) = self.start_channel() {
+                return opening.await.map(drop);
+            }
+        }
+        self.connection.round_trip().await
+    }
+
     /// Closes the channels that a burst has left behind. `unused_for` is the time since the last
     /// call: an idle channel stays if somebody has used it since then.
     pub(in crate::client) fn trim(&self, unused_for: Duration) {

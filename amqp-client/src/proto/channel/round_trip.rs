@@ -30,6 +30,10 @@ impl<P: PublishData> Channel<P> {
                 || self.has_unsettled())
     }
 
+    pub(in crate::proto) fn has_request(&self) -> bool {
+        self.rpcs.has(|_| true)
+    }
+
     /// Answers `request` when the broker has read the channel's earlier frames. A channel that is
     /// closing can send no more, but its close-ok proves the same.
     pub(in crate::proto) fn flush(&mut self, request: RequestId, shared: &mut Shared<P>) {

@@ -187,17 +187,45 @@ async fn a_new_second_connection_is_not_used_while_the_main_one_is_silent() {
     for queue in ["ours", "theirs"] {
         assert_eq!(new.queue(queue).ready(), 1, "{queue}");
     }
+    let is_closed = || proxy.count(MethodId::CONNECTION_CLOSE) == 1;
+    until("the close of the unused successor", is_closed).await;
+}
+
+#[tokio::test]
+async fn a_second_connection_that_waits_for_the_main_one_closes_with_the_client() {
+    let broker = restartable().await;
+    broker.queue("work").declare();
+    let proxy = Proxy::start(broker.address()).await;
+    let client = connect(options(proxy.address()).separate_connections()).await;
+    let publisher = client.publisher();
+    publisher.publish("", "work", message("tea")).await.unwrap();
+    let main = proxy.link(0).await;
+    main.to_client().hold();
+    proxy.link(1).await.cut(Ending::Reset);
+    until("the question", || proxy.count(MethodId::CHANNEL_OPEN) == 2).await;
+    let answer_late = async {
+        until("both closes", || {
+            proxy.count(MethodId::CONNECTION_CLOSE) == 2
+        })
+        .await;
+        main.to_client().release();
+    };
+    tokio::join!(client.close(), answer_late).0.unwrap();
 }
 
 #[tokio::test]
 async fn only_a_lost_second_connection_costs_a_question_and_no_obstacle_lasts() {
-    for obstacle in ["none", "stall", "alarm"] {
+    for obstacle in ["no free channel", "none", "stall", "alarm"] {
         let broker = restartable().await;
         broker.queue("work").declare();
         broker.queue("out").declare();
         let proxy = Proxy::start(broker.address()).await;
         let direct = ConnectOptions::try_from(proxy.uri("/")).unwrap();
         let direct = direct.rpc_deadline(Duration::from_secs(3));
+        let direct = match obstacle {
+            "no free channel" => direct.channel_max(1),
+            _ => direct,
+        };
         let client = connect(quick(direct).separate_connections()).await;
         let publisher = client.publisher().deadline(Duration::from_secs(60));
         publisher.publish("", "out", message("tea")).await.unwrap();
@@ -227,5 +255,10 @@ async fn only_a_lost_second_connection_costs_a_question_and_no_obstacle_lasts() 
         }
         publisher.publish("", "out", message("milk")).await.unwrap();
         assert_eq!(client.metrics().reconnects, 0, "{obstacle}");
+        // A further channel could exceed a limit of the user that the client does not know.
+        if matches!(obstacle, "none" | "no free channel") {
+            assert_eq!(proxy.count(MethodId::CHANNEL_FLOW), 1, "{obstacle}");
+            assert_eq!(proxy.count(MethodId::CHANNEL_OPEN), 3, "{obstacle}");
+        }
     }
 }
