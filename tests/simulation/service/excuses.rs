@@ -13,7 +13,7 @@ use super::ledger::{
     Answer, Channel, Circumstance, Commit, Entry, FLIGHT, Ledger, REACTION, Sequence, Told,
     Transfer,
 };
-use super::plan::{Backlog, CONSUMER_TIMEOUT, Kind, Plan, Queue, Role};
+use super::plan::{Backlog, CONSUMER_TIMEOUT, Kind, Plan, Queue, READ_MAX, Role};
 use super::progress::{CONNECT, REPAIR, Wait, Work};
 
 /// Its name, by which a run counts the seeds that have used it.
@@ -165,6 +165,8 @@ impl<'a> Excuses<'a> {
                 .touching_service(wait.service, wait.queue, 0..=*wait.span.end());
         let is_replaced = |queue: usize| self.was_under(wait, Circumstance::StreamReplaced(queue));
         let round_trip: u64 = 2 * self.plan.roads.latency;
+        let too_large: u64 = self.too_large_during(wait);
+        let new_consumer: u64 = Work::Delivery.usual_time(self.plan).unwrap_or(0) + 100;
         each! {
             // A close discards the commands that a channel holds back for a quorum queue.
             "pause before a close" if is_stop && self.may_hold_back(wait) => 200;
@@ -177,6 +179,10 @@ impl<'a> Excuses<'a> {
             // Each change leaves a channel behind.
             "NOT FORCED: pause between two changes of the prefetch"
                 if wait.work == Work::Delivery && self.changes_consumer(wait) => 100;
+            // Such a message stays unsettled, and can fill the prefetch. The client then replaces
+            // the consumer, with the pause above.
+            "NOT FORCED: new consumer behind each message that is too large"
+                if wait.work == Work::Delivery && too_large > 0 => too_large * new_consumer;
             // A delivery that crosses the cancel would count as failed, so the client waits whether
             // the prefetch fills up.
             "NOT FORCED: pause before a higher prefetch near the delivery limit"
@@ -247,6 +253,17 @@ impl<'a> Excuses<'a> {
             self.was_under(wait, Circumstance::PrefetchChanged(queue))
                 || self.ledger.has_cancelled(wait.service, queue, lately)
         })
+    }
+
+    /// How often the queue has sent the service a message that it cannot read.
+    fn too_large_during(&self, wait: &Wait) -> u64 {
+        let entries = self.ledger.messages.iter();
+        let deliveries = entries
+            .filter(|entry| entry.queue == wait.queue && entry.size >= READ_MAX)
+            .flat_map(|entry| &entry.deliveries)
+            .filter(|delivery| self.ledger.service_of(delivery.channel) == wait.service)
+            .filter(|delivery| wait.span.contains(delivery.span.start()));
+        deliveries.count() as u64
     }
 
     /// Whether the reader's present channel has had a message with half of its attempts used up.
