@@ -163,6 +163,8 @@ async fn probe(user: &mut User, number: usize) {
         readers.len() >= wanted
     };
     eventually(user, || {
+        // Only the first message of a new stream shows the client that its offset is missing.
+        fill_replaced_streams(user, &user.client.health());
         (!has_arrived()).then(|| format!("the readers of {} do not receive", queue.name))
     })
     .await;

@@ -24,6 +24,7 @@ pub(super) struct BrokerEnd {
     bindings: BTreeMap<u16, Target>,
     /// The queues of the plan that end with this connection.
     exclusive: Vec<usize>,
+    has_sent_close: bool,
 }
 
 impl BrokerEnd {
@@ -35,6 +36,7 @@ impl BrokerEnd {
             channels: BTreeMap::new(),
             bindings: BTreeMap::new(),
             exclusive: Vec::new(),
+            has_sent_close: false,
         }
     }
 
@@ -57,6 +59,17 @@ impl BrokerEnd {
     fn changes(&self, queue: &ShortStr<'_>) {
         if !self.stage.wires().all[self.number].is_open {
             self.stage.ledger().changed_late.insert(queue.to_string());
+        }
+    }
+
+    /// A declaration that crosses connection.close has no effect. The exchange stays away, so the
+    /// broker refuses its messages and drops none.
+    fn ignores_declaration(&self, exchange: String) {
+        let wires = &mut *self.stage.wires();
+        let key: (usize, String) = (wires.all[self.number].service, exchange);
+        if wires.unbound.get(&key) == Some(&self.number) {
+            wires.unbound.remove(&key);
+            wires.deleted.insert(key.1);
         }
     }
 
@@ -121,6 +134,9 @@ impl Watcher for BrokerEnd {
                 let transfers = Transfers::new(self.stage.clone(), self.number);
                 self.channels.insert(frame.channel, transfers);
             }
+            Some(Method::ExchangeDeclare(declare)) if self.has_sent_close && !declare.passive => {
+                self.ignores_declaration(declare.exchange.to_string());
+            }
             Some(Method::QueueDeclare(declare)) => self.changes(&declare.queue),
             Some(Method::QueueDelete(delete)) => self.changes(&delete.queue),
             Some(Method::QueueBind(bind)) => {
@@ -140,6 +156,7 @@ impl Watcher for BrokerEnd {
                     let target = Target::Connection(self.number);
                     self.stage.strike(Cause::Cut, target);
                 }
+                self.has_sent_close = true;
                 self.ends();
             }
             (Some(Method::ChannelClose(close)), Some(transfers)) => {

@@ -198,14 +198,14 @@ impl ClientEnd {
             Some(Method::ExchangeDeclare(it)) if !it.passive => {
                 let name = it.exchange.to_string();
                 if wires.deleted.remove(&name) || !it.durable || it.auto_delete {
-                    unbound.insert((service, name));
+                    unbound.entry((service, name)).or_insert(self.number);
                 }
             }
             Some(Method::QueueBind(it)) => _ = unbound.remove(&(service, it.exchange.to_string())),
             // The question whether the broker has disk space again, which the client rolls back.
             Some(Method::BasicPublish(it)) if it.routing_key == "amq.none" => {}
             Some(Method::BasicPublish(it))
-                if !it.mandatory && unbound.contains(&(service, it.exchange.to_string())) =>
+                if !it.mandatory && unbound.contains_key(&(service, it.exchange.to_string())) =>
             {
                 let exchange = it.exchange;
                 self.stage.fault(format_args!(

@@ -527,7 +527,9 @@ impl<'a> Excuses<'a> {
             let was_refused: bool = answers.any(|answer| answer == Some(Answer::Reject));
             let has_lost_refusal = |publish: &Transfer| {
                 let causes = || self.ledger.touching(entry, publish);
-                causes().any(Cause::refuses_messages) && causes().any(Cause::ends_channels)
+                let is_cut_off: bool =
+                    causes().any(Cause::ends_channels) || self.outlives_main_connection(publish);
+                causes().any(Cause::refuses_messages) && is_cut_off
             };
             return first! {
                 // The broker refuses one message and stores the next, and the client never hears.
@@ -707,6 +709,18 @@ impl<'a> Excuses<'a> {
         transfer.answer.is_none()
             && causes.any(Cause::ends_connections)
             && self.ledger.channels[transfer.channel].ends_with_connection
+    }
+
+    /// Whether a publish has waited in vain on a connection that the client closed with another
+    /// one. That close waits for confirms, so it can end long after the fault.
+    fn outlives_main_connection(&self, publish: &Transfer) -> bool {
+        let service: usize = self.ledger.service_of(publish.channel);
+        let mut causes = self
+            .ledger
+            .touching_service(service, None, publish.span.clone());
+        publish.answer.is_none()
+            && causes.any(Cause::ends_connections)
+            && self.ledger.channels[publish.channel].ends_with_connection
     }
 
     /// Whether a fault has ended a delivery before an ack could take effect.

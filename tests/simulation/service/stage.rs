@@ -44,7 +44,8 @@ pub(super) struct Wires {
     /// The exchanges that an operator has deleted, until a service declares them.
     pub(super) deleted: BTreeSet<String>,
     /// The exchanges that may have been gone when a service declared them, and whose binding it has not sent yet.
-    pub(super) unbound: BTreeSet<(usize, String)>,
+    /// Each has the connection of the first declaration.
+    pub(super) unbound: BTreeMap<(usize, String), usize>,
     /// What happens to a connection when one of these methods passes.
     pub(super) traps: Vec<(MethodId, Trap)>,
     /// How many traps keep a connection silent now.
