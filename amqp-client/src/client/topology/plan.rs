@@ -330,8 +330,10 @@ impl Plan {
             let needs_it = |step: &Step| {
                 step.key == key || step.call.is_some() && step.key.ends().contains(&key)
             };
-            let is_needed: bool =
-                self.link.order.concerns(&key) && self.steps.values().any(needs_it);
+            // The steps of calls are in the order only while calls are admitted.
+            let may_be_needed: bool =
+                self.link.state != LinkState::Open || self.link.order.concerns(&key);
+            let is_needed: bool = may_be_needed && self.steps.values().any(needs_it);
             match self.readers.contains_key(&key) || is_needed {
                 true => self.record.renew(&key, now),
                 false => self.forget(&key),

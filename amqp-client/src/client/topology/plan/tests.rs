@@ -197,6 +197,24 @@ fn only_the_binding_of_a_call_keeps_an_expiring_queue_in_the_record() {
 }
 
 #[test]
+fn the_binding_of_a_call_keeps_an_expiring_queue_through_an_outage() {
+    for has_binding in [true, false] {
+        let mut stage = Stage::new();
+        let expiring = QueueDeclare::new("q").durable().expires(DEADLINE / 4);
+        stage.call(Action::Declare, Topology::new().queue(expiring));
+        stage.answer(JobEnding::Done(None));
+        if has_binding {
+            let binding = Binding::queue("q").to("x");
+            stage.call(Action::Declare, Topology::new().binding(binding));
+        }
+        stage.plan.disconnected(&shutdown(), stage.now);
+        stage.plan.forget_expired(stage.now + DEADLINE / 2);
+        let queue = stage.plan.record.get(&Key::Queue(short!("q")));
+        assert_eq!(queue.is_some(), has_binding);
+    }
+}
+
+#[test]
 fn one_answer_serves_the_calls_that_were_made_before_its_method_was_sent() {
     let mut stage = Stage::new();
     stage.call(Action::Declare, queue());
