@@ -121,22 +121,23 @@ impl HeldBack {
         self.queues.get_mut(usize::from(queue.0))
     }
 
-    /// Records a call that settles deliveries. Pass the queue of each to the result.
+    /// Records a call that settles deliveries. Follow it with [`settled`](Self::settled).
     #[inline]
-    pub(super) fn settlement(&mut self, how: Settle, broker: &Behaviour) -> impl FnMut(QueueIndex) {
+    pub(super) fn begin_settlement(&mut self) {
         self.calls = self.calls.wrapping_add(1);
+    }
+
+    /// Records that the last call covers a delivery of this queue. It counts once for each queue.
+    #[inline]
+    pub(super) fn settled(&mut self, queue: QueueIndex, how: Settle, broker: &Behaviour) {
         let call: u64 = self.calls;
-        let is_needed: bool =
-            how != Settle::Nack { requeue: true } || broker.close_costs_more_than_requeue;
-        move |queue: QueueIndex| {
-            if let Some(commands) = self.commands(queue)
-                && commands.last_call != call
-            {
-                commands.last_call = call;
-                commands.settled = commands.settled.wrapping_add(1);
-                if is_needed {
-                    commands.needed = commands.settled;
-                }
+        if let Some(commands) = self.commands(queue)
+            && commands.last_call != call
+        {
+            commands.last_call = call;
+            commands.settled = commands.settled.wrapping_add(1);
+            if how != (Settle::Nack { requeue: true }) || broker.close_costs_more_than_requeue {
+                commands.needed = commands.settled;
             }
         }
     }

@@ -83,7 +83,19 @@ impl<T> TagRing<T> {
 
     /// Adds a value with a tag chosen by the peer. Returns `false`, and adds nothing, if the tag is not above all
     /// earlier tags.
+    #[inline]
     pub(crate) fn insert(&mut self, tag: u64, value: T) -> bool {
+        let is_possible: bool = (tag == self.next_tag() || self.skip_to(tag)) && tag != u64::MAX;
+        if is_possible {
+            self.push_with(|| value);
+            self.compact();
+        }
+        is_possible
+    }
+
+    /// Makes `tag` the next one, unless it is too low or too high.
+    #[cold]
+    fn skip_to(&mut self, tag: u64) -> bool {
         let Some(gap) = tag.checked_sub(self.next_tag()) else {
             return false;
         };
@@ -98,9 +110,6 @@ impl<T> TagRing<T> {
         } else {
             (0..gap).for_each(|_| self.ring.push_empty());
         }
-        self.ring.push_with(|| value);
-        self.live += 1;
-        self.compact();
         true
     }
 

@@ -100,26 +100,19 @@ impl Unsettled {
         self.tags.contains(tag)
     }
 
-    pub(super) fn get(&self, tag: u64) -> Option<Delivered> {
-        let queue: QueueIndex = *self.tags.get(tag)?;
+    /// Returns `None` if the delivery is settled already.
+    #[inline]
+    pub(super) fn settle(&mut self, tag: u64) -> Option<Delivered> {
+        let queue: QueueIndex = self.tags.remove(tag)?;
         Some(Delivered { tag, queue })
     }
 
-    /// Settles a delivery. With `multiple`, also settles all earlier deliveries. Calls `on_settled`
-    /// for each delivery that it settles.
-    pub(super) fn settle(
-        &mut self,
-        tag: u64,
-        multiple: bool,
-        mut on_settled: impl FnMut(Delivered),
-    ) {
-        if multiple {
-            self.settled_through = self.settled_through.max(tag);
-            self.tags
-                .remove_through(tag, |tag, queue| on_settled(Delivered { tag, queue }));
-        } else if let Some(queue) = self.tags.remove(tag) {
-            on_settled(Delivered { tag, queue });
-        }
+    /// Settles a delivery and all earlier ones, and calls `on_settled` for each.
+    #[inline(always)]
+    pub(super) fn settle_through(&mut self, tag: u64, mut on_settled: impl FnMut(Delivered)) {
+        self.settled_through = self.settled_through.max(tag);
+        self.tags
+            .remove_through(tag, |tag, queue| on_settled(Delivered { tag, queue }));
     }
 
     /// Makes a delivery unsettled again, after a rollback.

@@ -1,5 +1,7 @@
 //! Starts and cancels consumers, sets their prefetch, and settles (acks, nacks or rejects) deliveries.
 
+use std::mem::replace;
+
 use amqp_codec::{MethodId, ShortStr, basic};
 
 use super::{Channel, Mode, Shared, encode};
@@ -216,15 +218,21 @@ impl<P: PublishData> Channel<P> {
         {
             return self.settle_around_too_large(delivery_tag, how, shared);
         }
-        let mode = &mut self.mode;
-        let mut count = self.held_back.settlement(how, &shared.broker);
-        let on_settled = move |delivery: Delivered| {
-            count(delivery.queue);
-            if let Mode::Tx(transaction) = mode {
+        self.held_back.begin_settlement();
+        let mut last: QueueIndex = QueueIndex::NONE;
+        let mut on_settled = |delivery: Delivered| {
+            if replace(&mut last, delivery.queue) != delivery.queue {
+                self.held_back.settled(delivery.queue, how, &shared.broker);
+            }
+            if let Mode::Tx(transaction) = &mut self.mode {
                 transaction.settled(delivery, multiple);
             }
         };
-        self.unsettled.settle(delivery_tag, multiple, on_settled);
+        if multiple {
+            self.unsettled.settle_through(delivery_tag, on_settled);
+        } else if let Some(delivery) = self.unsettled.settle(delivery_tag) {
+            on_settled(delivery);
+        }
         self.sent.settlement();
         // While a transaction ends, its rollback may yet make earlier deliveries unsettled again.
         match (how, multiple, self.is_deferring()) {
@@ -257,7 +265,7 @@ impl<P: PublishData> Channel<P> {
     /// Makes the connection call [`before_write`](Self::before_write).
     #[inline]
     pub(in crate::proto) fn list_for_next_write(&mut self, shared: &mut Shared<P>) {
-        if !std::mem::replace(&mut self.acks.is_listed, true) {
+        if !replace(&mut self.acks.is_listed, true) {
             shared.has_acks.push(self.id.number);
         }
     }

@@ -221,10 +221,9 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) -> bool {
         let DeliveryTag { tag, needs_ack, .. } = delivery.tag();
-        let Some(delivered) = self.unsettled.get(tag).filter(|_| needs_ack) else {
+        let Some(delivered) = needs_ack.then(|| self.unsettled.settle(tag)).flatten() else {
             return false;
         };
-        self.unsettled.settle(tag, false, |_| {});
         // RabbitMQ before 4.0 closes the connection (540) if the client nacks a message from a stream.
         let should_requeue = !self.consumers.may_be_from_stream(delivery);
         match should_requeue {
@@ -247,7 +246,8 @@ impl<P: PublishData> Channel<P> {
         }
         self.sent.settlement();
         let how: Settle = Settle::Nack { requeue: true };
-        self.held_back.settlement(how, &shared.broker)(delivery.queue);
+        self.held_back.begin_settlement();
+        self.held_back.settled(delivery.queue, how, &shared.broker);
         let nack = basic::Nack {
             delivery_tag: delivery.tag,
             requeue: true,
