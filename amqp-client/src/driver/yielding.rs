@@ -5,7 +5,7 @@
 //! not help, because it counts calls and not time.
 //!
 //! A program can notice a yield: `select!` takes another branch, and a publish can be overtaken. So
-//! a call yields only if the task is overdue. That runs at least twice in each heartbeat interval.
+//! a call yields only if the task is overdue. Left alone, it runs twice in each heartbeat interval.
 //!
 //! The call is ready again as soon as the runtime has polled its timers, so a `timeout` around it
 //! never fires because of the yield.
@@ -33,6 +33,7 @@ thread_local! {
     static UNCHECKED: Cell<u8> = const { Cell::new(0) };
     /// The time of the last check, and how many calls it has left unchecked.
     static LAST_CHECK: Cell<Option<(Instant, u8)>> = const { Cell::new(None) };
+    /// Counts the checks, to vary their period.
     static CHECKS: Cell<u8> = const { Cell::new(0) };
 }
 

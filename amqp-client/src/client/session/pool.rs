@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::runtime;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 pub(in crate::client) use self::budget::{COUNT_LAG, ChannelBudget, Lack, Probing};
 use self::gets::GetChannels;
@@ -153,7 +153,10 @@ impl Pool {
         if !self.connection.has_channel_at_rest() {
             self.budget.release_closed().await;
             if let Ok(opening) = self.start_channel() {
-                return opening.await.map(drop);
+                // Under such a limit, the caller's next channel must not meet this one.
+                drop(opening.await?.close().await);
+                sleep(COUNT_LAG).await;
+                return Ok(());
             }
         }
         self.connection.round_trip().await

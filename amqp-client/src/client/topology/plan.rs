@@ -328,7 +328,8 @@ impl Plan {
             // The binding of a call would be recorded without its queue. The repair of a binding
             // does not count, because it would bring the queue back.
             let needs_it = |step: &Step| {
-                step.key == key || step.call.is_some() && step.key.ends().contains(&key)
+                let is_wanted: bool = step.call.is_some() && step.action == Action::Declare;
+                step.key == key || is_wanted && step.key.ends().contains(&key)
             };
             // The steps of calls are in the order only while calls are admitted.
             let may_be_needed: bool =
