@@ -51,7 +51,6 @@ struct Idle {
     since: Instant,
 }
 
-#[expect(clippy::large_enum_variant, reason = "it is taken apart at once")]
 enum Found<F> {
     Idle(PublishChannel<ConfirmChannel>),
     New(F),
