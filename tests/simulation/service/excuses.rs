@@ -184,10 +184,10 @@ impl<'a> Excuses<'a> {
             "NOT FORCED: new consumer behind each message that is too large"
                 if wait.work == Work::Delivery && too_large > 0 => too_large * new_consumer;
             // A delivery that crosses the cancel would count as failed, so the client waits whether
-            // the prefetch fills up.
+            // the prefetch fills up. Each settlement meanwhile starts that wait again.
             "NOT FORCED: pause before a higher prefetch near the delivery limit"
                 if wait.work == Work::Delivery && self.plan.counts_requeues()
-                    && self.is_near_delivery_limit(wait) => 500;
+                    && self.is_near_delivery_limit(wait) => 500 * (1 + self.settled_during(wait));
             // While a stream is empty, the client asks from time to time whether it is a new one.
             "NOT FORCED: pause until a new stream is noticed"
                 if wait.work == Work::Delivery && wait.queue.is_some_and(is_replaced) => 1000;
@@ -266,15 +266,32 @@ impl<'a> Excuses<'a> {
         deliveries.count() as u64
     }
 
-    /// Whether the reader's present channel has had a message with half of its attempts used up.
+    /// How many deliveries of the queue the service has settled meanwhile.
+    fn settled_during(&self, wait: &Wait) -> u64 {
+        let entries = self.ledger.messages.iter();
+        let deliveries = entries
+            .filter(|entry| entry.queue == wait.queue)
+            .flat_map(|entry| &entry.deliveries)
+            .filter(|delivery| self.ledger.service_of(delivery.channel) == wait.service)
+            .filter(|delivery| wait.span.contains(delivery.span.end()));
+        deliveries.count() as u64
+    }
+
+    /// Whether the service has had a message of the queue with half of its attempts used up, on the
+    /// present channel or before the wait. A lowered prefetch outlasts its channel.
     fn is_near_delivery_limit(&self, wait: &Wait) -> bool {
         let channels: Vec<usize> = self.channels_of(wait).map(|(number, _)| number).collect();
+        let counts = |entry: &Entry, delivery: &Transfer| {
+            let is_earlier: bool = entry.queue == wait.queue
+                && self.ledger.service_of(delivery.channel) == wait.service
+                && delivery.span.start() <= wait.span.start();
+            channels.contains(&delivery.channel) || is_earlier
+        };
         self.ledger.messages.iter().any(|entry| {
             self.queue_of(entry).is_some_and(|queue| {
                 let half: usize = (queue.delivery_limit.unwrap_or(20) as usize / 2).max(1);
                 let mut later = entry.deliveries.iter().skip(half);
-                queue.kind == Kind::Quorum
-                    && later.any(|delivery| channels.contains(&delivery.channel))
+                queue.kind == Kind::Quorum && later.any(|delivery| counts(entry, delivery))
             })
         })
     }
