@@ -102,6 +102,12 @@ fn run(simulation: Simulation, usual: u64, many: u64, reached: &[&str], orders: 
     }
 }
 
+/// In this seed a relay commits while its silent connection waits for close-ok.
+#[test]
+fn a_commit_on_a_closing_connection_does_not_spin() {
+    runner::run(SERVICES, 809_830..809_831);
+}
+
 #[test]
 fn the_client_tells_the_truth_and_ends_every_call() {
     let orders = [

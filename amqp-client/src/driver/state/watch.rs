@@ -52,11 +52,13 @@ impl Shared {
         })
     }
 
-    /// Puts a delivery back into the buffer. Returns `false` if the consumer has ended.
+    /// Puts a delivery back into the buffer. Returns `false` if its consumer or connection is ending.
     pub(crate) fn deliver_again(&self, consumer: ConsumerId, copy: Delivery) -> bool {
         self.with(|state| {
+            // On a closing connection it would fail again at once, in a loop that never waits.
+            let is_open: bool = state.conn.is_open();
             let slot = state.consumers.get_mut(&consumer);
-            let Some(slot) = slot.filter(|slot| slot.end.is_none()) else {
+            let Some(slot) = slot.filter(|slot| is_open && slot.end.is_none()) else {
                 return false;
             };
             // It may be that of an earlier consumer, and so come on top of the prefetch limit.
