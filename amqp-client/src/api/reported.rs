@@ -1,5 +1,6 @@
 //! Which outcomes `wait_for_confirms` has reported, on one handle and on its whole channel.
 
+use std::panic::UnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -17,6 +18,9 @@ pub(super) struct Reported {
     /// What any handle had reported when this clone was made.
     before_clone: Counts,
 }
+
+// The public `Confirms` needs this. No panic can leave the counts half changed.
+impl UnwindSafe for Reported {}
 
 impl Reported {
     pub(super) fn by_handle(&self) -> Counts {
