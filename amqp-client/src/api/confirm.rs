@@ -85,10 +85,13 @@ impl Future for Confirm {
             .waiting
             .as_ref()
             .expect("a confirm is not polled after it has completed");
-        ready!(
-            self.yielding
-                .poll(cx, Patience::Reading, || Some(core.shared()))
-        );
+        // Its publish has been checked too, so every fourth confirm is enough.
+        if self.seq.0 & 3 == 0 {
+            ready!(
+                self.yielding
+                    .poll(cx, Patience::Reading, || Some(core.shared()))
+            );
+        }
         // This is the fast path, because nearly every publish is acked.
         if core.take_acked(self.seq) {
             self.complete(&Outcome::Acked);

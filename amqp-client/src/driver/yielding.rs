@@ -65,11 +65,13 @@ impl Yielding {
         connection: impl FnOnce() -> Option<S>,
     ) -> Poll<()> {
         let (left, is_due): (u8, bool) = UNCHECKED.get().overflowing_sub(1);
-        UNCHECKED.set(if is_due { 0 } else { left });
-        match is_due.then(connection).flatten() {
-            Some(connection) => self.check(cx, patience, connection.borrow()),
-            None => Poll::Ready(()),
+        if !is_due {
+            UNCHECKED.set(left);
+            return Poll::Ready(());
         }
+        connection().map_or(Poll::Ready(()), |connection| {
+            self.check(cx, patience, connection.borrow())
+        })
     }
 
     #[cold]
@@ -79,17 +81,22 @@ impl Yielding {
         // `Pending` to mean that there is nothing.
         let can_yield: bool = !cx.waker().data().is_null();
         let was_yielding: bool = self.polls.load(Relaxed) > 0;
+        let checks: u8 = CHECKS.get();
+        let quick: Option<u8> = LAST_CHECK
+            .get()
+            .filter(|(at, _)| !was_yielding && now < *at + QUICK)
+            .map(|(_, unchecked)| unchecked);
+        // In a loop at full speed, three checks of four only look at the clock.
+        let is_racing: bool = quick.is_some_and(|unchecked| unchecked > MAX_UNCHECKED / 2);
         let must_yield: bool = can_yield
+            && (!is_racing || checks & 3 == 0)
             && shared.with_turns(|turns, heartbeat| {
                 self.step(turns, heartbeat / 4 * patience as u32, now)
             });
-        let checks: u8 = CHECKS.get();
         // With a fixed period, all checks of a loop could fall on the same one of its connections.
         let most: u8 = MAX_UNCHECKED - (checks.wrapping_mul(157) >> 6);
-        let unchecked: u8 = match LAST_CHECK.get() {
-            Some((at, last)) if !(was_yielding || must_yield) && now < at + QUICK => {
-                (last * 2 + 1).min(most)
-            }
+        let unchecked: u8 = match quick {
+            Some(last) if !must_yield => (last * 2 + 1).min(most),
             Some(_) | None => 0,
         };
         CHECKS.set(checks.wrapping_add(1));
