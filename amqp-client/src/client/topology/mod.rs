@@ -10,6 +10,7 @@ pub(super) mod description;
 mod destinations;
 mod job;
 pub(super) mod key;
+mod known_routes;
 mod order;
 mod outgoing;
 pub(super) mod plan;

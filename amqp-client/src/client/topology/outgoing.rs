@@ -22,24 +22,28 @@ pub(super) struct Outgoing {
 }
 
 impl Outgoing {
-    pub(super) fn insert(&mut self, binding: &Key) {
-        let same_key: &mut BTreeSet<Key> = self.by_path.entry(path_of(binding)).or_default();
-        same_key.insert(binding.clone());
+    /// Returns whether the binding is new.
+    pub(super) fn insert(&mut self, binding: &Key) -> bool {
         if binding.queue().is_none() {
             self.to_exchanges.insert(binding.clone());
         }
         self.next_precaution = None;
+        let same_key: &mut BTreeSet<Key> = self.by_path.entry(path_of(binding)).or_default();
+        same_key.insert(binding.clone())
     }
 
-    pub(super) fn remove(&mut self, binding: &Key) {
+    /// Returns whether the binding was there.
+    pub(super) fn remove(&mut self, binding: &Key) -> bool {
+        self.to_exchanges.remove(binding);
         let path: Path = path_of(binding);
-        if let Some(same_key) = self.by_path.get_mut(&path)
-            && same_key.remove(binding)
-            && same_key.is_empty()
-        {
+        let Some(same_key) = self.by_path.get_mut(&path) else {
+            return false;
+        };
+        let was_there: bool = same_key.remove(binding);
+        if same_key.is_empty() {
             self.by_path.remove(&path);
         }
-        self.to_exchanges.remove(binding);
+        was_there
     }
 
     pub(super) fn distinct_keys(&self) -> usize {
@@ -101,7 +105,7 @@ impl Outgoing {
 }
 
 /// The empty key has no words.
-fn words(key: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(super) fn words(key: &[u8]) -> impl Iterator<Item = &[u8]> {
     key.split(|byte| *byte == b'.').filter(|_| !key.is_empty())
 }
 
@@ -132,14 +136,18 @@ mod tests {
         let binding = |key| Key::of_binding(&Binding::queue("q").to("x").key(key));
         let bindings: Vec<Key> = keys.iter().map(binding).collect();
         let mut outgoing = Outgoing::default();
-        bindings.iter().for_each(|binding| outgoing.insert(binding));
+        bindings
+            .iter()
+            .for_each(|binding| assert!(outgoing.insert(binding)));
         for key in &keys {
             let mut found = outgoing.matching(key.as_bytes());
             found.sort_by_key(|binding| binding.routing_key());
             let matches = |binding: &&Key| topic_matches(binding.routing_key(), key);
             assert!(bindings.iter().filter(matches).eq(found), "{key}");
         }
-        bindings.iter().for_each(|binding| outgoing.remove(binding));
+        bindings
+            .iter()
+            .for_each(|binding| assert!(outgoing.remove(binding)));
         assert_eq!(outgoing.distinct_keys(), 0);
     }
 }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::description::Item;
 use super::key::Key;
-use super::outgoing::Outgoing;
+use super::outgoing::{Outgoing, words};
 use crate::declare::Binding;
 
 #[derive(Default)]
@@ -18,6 +18,8 @@ pub(super) struct Record {
     bindings: HashMap<Key, BTreeSet<Key>>,
     /// The same bindings, by their source.
     outgoing: HashMap<Key, Outgoing>,
+    /// How often each word occurs in their keys.
+    words: HashMap<Vec<u8>, usize>,
     /// The bindings of passive topologies. Both indexes have them, but they are never declared.
     assumed: HashMap<Key, Item>,
     /// The queues that are or were server-named.
@@ -26,6 +28,7 @@ pub(super) struct Record {
     expiring: BTreeSet<(Instant, Key)>,
     /// Counts the successful declarations.
     clock: u64,
+    revision: u64,
     pub(super) has_server_named: bool,
     pub(super) has_delayed: bool,
     pub(super) has_rejecting: bool,
@@ -85,6 +88,16 @@ impl Record {
         self.item(key).or_else(|| self.assumed.get(key))
     }
 
+    /// Changes whenever an item comes, goes or is replaced.
+    pub(super) fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// Whether the key of any binding has this word.
+    pub(super) fn has_word(&self, word: &[u8]) -> bool {
+        self.words.contains_key(word)
+    }
+
     pub(super) fn outgoing(&self, exchange: &Key) -> Option<&Outgoing> {
         self.outgoing.get(exchange)
     }
@@ -132,6 +145,7 @@ impl Record {
             return false;
         }
         self.clock += 1;
+        self.revision += 1;
         self.has_rejecting |= item.facts().is_some_and(|facts| facts.rejects_publish);
         self.has_server_named |= item.is_server_named();
         self.has_delayed |= item.delays_messages();
@@ -164,6 +178,7 @@ impl Record {
 
     /// Notes the bindings of a passive topology that can lead to a stream.
     pub(super) fn assume(&mut self, bindings: Vec<Binding>) {
+        self.revision += 1;
         for binding in bindings {
             let key: Key = Key::of_binding(&binding);
             if key.queue().is_none_or(|queue| self.is_stream(queue)) && self.binding(&key).is_none()
@@ -192,8 +207,12 @@ impl Record {
             let bindings = self.bindings.entry(end.clone()).or_default();
             bindings.insert(key.clone());
         }
-        if let Some(source) = key.ends().first() {
-            self.outgoing.entry(source.clone()).or_default().insert(key);
+        if let Some(source) = key.ends().first()
+            && self.outgoing.entry(source.clone()).or_default().insert(key)
+        {
+            for word in words(key.routing_key()) {
+                *self.words.entry(word.to_vec()).or_default() += 1;
+            }
         }
     }
 
@@ -209,11 +228,19 @@ impl Record {
         }
         if let Some(source) = key.ends().first()
             && let Some(outgoing) = self.outgoing.get_mut(source)
+            && outgoing.remove(key)
         {
-            outgoing.remove(key);
             if outgoing.distinct_keys() == 0 {
                 self.outgoing.remove(source);
             }
+            words(key.routing_key()).for_each(|word| self.forget_word(word));
+        }
+    }
+
+    fn forget_word(&mut self, word: &[u8]) {
+        match self.words.get_mut(word) {
+            Some(count) if *count > 1 => *count -= 1,
+            Some(_) | None => drop(self.words.remove(word)),
         }
     }
 
@@ -244,6 +271,7 @@ impl Record {
     /// auto-delete exchanges that lose their last binding. Returns all their keys.
     pub(super) fn forget(&mut self, key: &Key) -> Vec<Key> {
         let (mut gone, mut pending) = (Vec::new(), vec![key.clone()]);
+        self.revision += 1;
         while let Some(key) = pending.pop() {
             if let Some(at) = self.nodes.remove(&key).and_then(|node| node.expires_at) {
                 self.expiring.remove(&(at, key.clone()));

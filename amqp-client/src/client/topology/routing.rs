@@ -1,9 +1,10 @@
 //! Where a message goes, according to the record. Others may have made further bindings.
 
+use std::cell::Cell;
 use std::collections::{BTreeSet, HashSet};
 
 use amqp_codec::routing::{headers_match, topic_matches};
-use amqp_codec::{ShortStr, Table};
+use amqp_codec::{Array, ShortStr, Table};
 use tokio::time::Instant;
 
 use super::description::Item;
@@ -18,7 +19,7 @@ const MANY_KEYS: usize = 32;
 #[cfg(test)]
 thread_local! {
     /// How often a message was compared with a binding. Tests count this in place of time.
-    pub(super) static COMPARISONS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+    pub(super) static COMPARISONS: Cell<usize> = const { Cell::new(0) };
 }
 
 /// The parts of a message that name exchanges and queues.
@@ -28,6 +29,8 @@ pub(super) struct Envelope<'a> {
     /// `None` if they are unknown.
     pub(super) headers: Option<Table<'a>>,
     pub(super) reply_to: Option<ShortStr<'a>>,
+    /// Whether a lookup has depended on the headers.
+    pub(super) has_met_headers_exchange: Cell<bool>,
 }
 
 /// Whether a message passes a binding.
@@ -75,6 +78,7 @@ impl<'a> Envelope<'a> {
             routing_key: &publication.routing_key,
             headers: headers.map(Option::unwrap_or_default),
             reply_to: publication.message.properties().reply_to,
+            has_met_headers_exchange: Cell::new(false),
         }
     }
 
@@ -85,6 +89,7 @@ impl<'a> Envelope<'a> {
             routing_key,
             headers: None,
             reply_to: None,
+            has_met_headers_exchange: Cell::new(false),
         }
     }
 
@@ -115,6 +120,9 @@ impl<'a> Envelope<'a> {
                 continue;
             }
             let kind: Kind = Kind::of(&exchange, record, purpose);
+            if kind == Kind::Headers {
+                self.has_met_headers_exchange.set(true);
+            }
             let mut best = Match::No;
             let outgoing: Option<&Outgoing> = record.outgoing(&exchange);
             let candidates = outgoing.map(|outgoing| kind.candidates(outgoing, &keys, purpose));
@@ -145,11 +153,23 @@ impl<'a> Envelope<'a> {
     /// The routing key, and those in the headers `CC` and `BCC`.
     pub(super) fn routing_keys(&self) -> Vec<ShortStr<'static>> {
         let mut keys: Vec<ShortStr<'static>> = vec![self.routing_key.clone()];
-        let lists = ["CC", "BCC"].map(|name| self.headers.as_ref()?.get_array(name));
-        for value in lists.iter().flatten().flat_map(|list| list.iter()) {
+        for value in self
+            .further_keys()
+            .iter()
+            .flatten()
+            .flat_map(|list| list.iter())
+        {
             keys.extend(value.as_bytes().and_then(short));
         }
         keys
+    }
+
+    pub(super) fn has_further_keys(&self) -> bool {
+        self.further_keys().iter().any(Option::is_some)
+    }
+
+    fn further_keys(&self) -> [Option<Array<'_>>; 2] {
+        ["CC", "BCC"].map(|name| self.headers.as_ref()?.get_array(name))
     }
 
     fn matches(&self, kind: Kind, keys: &[ShortStr<'_>], binding: &Key, record: &Record) -> Match {

@@ -16,8 +16,10 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use super::description::{Item, QueueFacts, Topology};
 use super::job::JobEnding;
 use super::key::Key;
+use super::known_routes::KnownRoutes;
 use super::plan::{Action, Effect, Plan, Report};
 use super::record::Node;
+use super::stream_route::StreamRoute;
 use super::undeclared::{TopologyError, unnamed_queue_error};
 use crate::api::Channel;
 use crate::client::event::ClientEvent;
@@ -35,6 +37,9 @@ const LANES: usize = 32;
 
 pub(in crate::client) struct Writer {
     plan: Mutex<Plan>,
+    /// These two are locked after the plan.
+    stream_routes: Mutex<KnownRoutes<StreamRoute>>,
+    rejecting_routes: Mutex<KnownRoutes<Vec<Key>>>,
     connections: Arc<Connections>,
     recorder: Arc<Recorder>,
     /// These spare most publishers the lock.
@@ -73,6 +78,8 @@ impl Writer {
                 connections.options.call_deadline(),
                 connections.quarantine.clone(),
             )),
+            stream_routes: Mutex::new(KnownRoutes::new()),
+            rejecting_routes: Mutex::new(KnownRoutes::new()),
             connections,
             recorder,
             has_server_named: AtomicBool::new(false),

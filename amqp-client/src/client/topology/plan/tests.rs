@@ -291,12 +291,8 @@ fn returns_cause_few_repairs_and_hold_up_messages_only_for_a_broken_route() {
             .binding(Binding::queue("q").to("x").key("tea"));
         stage.call(Action::Declare, topology);
         stage.answer_all(|| JobEnding::Done(None));
-        let returned = Envelope {
-            exchange: &short!("x"),
-            routing_key: &key.try_into().unwrap(),
-            headers: None,
-            reply_to: None,
-        };
+        let (exchange, key) = (short!("x"), key.try_into().unwrap());
+        let returned = Envelope::to(&exchange, &key);
         let mut repairs = 0;
         for _ in 0..600 {
             if stage.plan.check_route(&returned, stage.now) {
@@ -332,12 +328,8 @@ fn returns_are_not_compared_with_each_binding() {
         stage.answer_all(|| JobEnding::Done(None));
         COMPARISONS.set(0);
         for number in 2000..5000 {
-            let returned = Envelope {
-                exchange: &short!("x"),
-                routing_key: &format!("order.{number}").try_into().unwrap(),
-                headers: None,
-                reply_to: None,
-            };
+            let (exchange, key) = (short!("x"), format!("order.{number}").try_into().unwrap());
+            let returned = Envelope::to(&exchange, &key);
             stage.plan.check_route(&returned, stage.now);
             assert_eq!(COMPARISONS.get(), expected, "{kind:?}");
         }
@@ -371,12 +363,8 @@ fn messages_wait_for_a_stream_that_has_not_started() {
         stage.answer_all(|| JobEnding::Done(None));
         let held = |stage: &mut Stage| {
             [short!(""), short!("x"), short!("other")].map(|exchange| {
-                let message = Envelope {
-                    exchange: &exchange,
-                    routing_key: &short!("q"),
-                    headers: None,
-                    reply_to: None,
-                };
+                let key = short!("q");
+                let message = Envelope::to(&exchange, &key);
                 stage.plan.held_until(&message, stage.now).is_some()
             })
         };

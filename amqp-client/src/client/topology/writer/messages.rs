@@ -7,9 +7,10 @@ use amqp_codec::content::Property;
 use tokio::time::Instant;
 
 use super::Writer;
-use crate::client::topology::description::QueueFacts;
+use crate::client::topology::description::{Item, QueueFacts};
 use crate::client::topology::destinations::has_one_queue;
 use crate::client::topology::key::Key;
+use crate::client::topology::record::Record;
 use crate::client::topology::routing::Envelope;
 use crate::client::topology::stream_route::StreamRoute;
 use crate::message::{Message, Publication};
@@ -73,7 +74,12 @@ impl Writer {
         match self.has_stream.load(Ordering::Relaxed)
             && self.separates_streams.load(Ordering::Relaxed)
         {
-            true => StreamRoute::of(&Envelope::of(publication), &self.plan.lock().record),
+            true => {
+                let record: &Record = &self.plan.lock().record;
+                self.stream_routes
+                    .lock()
+                    .get(publication, record, StreamRoute::of)
+            }
             false => StreamRoute::default(),
         }
     }
@@ -92,16 +98,18 @@ impl Writer {
         if !self.has_rejecting.load(Ordering::Relaxed) {
             return Vec::new();
         }
-        let envelope = Envelope::of(publication);
         let record = &mut self.plan.lock().record;
-        let reached: Vec<Key> = envelope.queues(record);
+        let reached: Vec<Key> =
+            self.rejecting_routes
+                .lock()
+                .get(publication, record, find_rejecting);
         let rejecting = |key: Key| {
             let (Some(node), Key::Queue(local)) = (record.get_mut(&key), key) else {
                 return None;
             };
             Some(RejectingQueue {
                 local,
-                facts: node.item.facts().filter(|facts| facts.rejects_publish)?,
+                facts: node.item.facts()?,
                 is_first_use: !std::mem::replace(&mut node.is_used_in_transaction, true),
             })
         };
@@ -138,4 +146,11 @@ impl Writer {
             None => Some(publication),
         }
     }
+}
+
+fn find_rejecting(message: &Envelope<'_>, record: &Record) -> Vec<Key> {
+    let facts = |queue: &Key| record.item(queue).and_then(Item::facts);
+    let mut queues: Vec<Key> = message.queues(record);
+    queues.retain(|queue| facts(queue).is_some_and(|facts| facts.rejects_publish));
+    queues
 }
