@@ -77,6 +77,10 @@ impl Waiters {
     fn has_other(&self) -> bool {
         self.other_turn.try_lock().is_err()
     }
+
+    fn has_any(&self) -> bool {
+        self.has_other() || self.publishing_turn.try_lock().is_err()
+    }
 }
 
 #[derive(Clone, Copy, PartialEq)]

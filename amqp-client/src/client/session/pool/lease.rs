@@ -97,6 +97,18 @@ impl Pool {
         self.connection.open_channels() > all.iter().filter(is_open).count()
     }
 
+    /// Whether [`lease`](Self::lease) would now look for an unused shared channel.
+    pub(super) fn would_reuse_shared(
+        &self,
+        options: &ConfirmOptions,
+        stream: Option<StreamId>,
+    ) -> bool {
+        let fits = |idle: &Idle| idle.usage.stream == stream && idle.usage.options == *options;
+        self.publishing_channels() >= SOFT_CHANNEL_LIMIT
+            && !self.waiters().has_any()
+            && !self.idle.0.lock().iter().any(fits)
+    }
+
     fn reuse(&self, usage: &Usage) -> Option<PublishChannel<ConfirmChannel>> {
         let idle: Option<PublishChannel<ConfirmChannel>> = self.idle.take(usage);
         if idle.is_some() || self.publishing_channels() < SOFT_CHANNEL_LIMIT {
@@ -180,6 +192,11 @@ impl Lease {
         !self.is_discarded.load(Ordering::Relaxed) && self.channel.close_reason().is_none()
     }
 
+    /// Whether the channel could serve another caller.
+    pub(super) fn is_at_rest(&self) -> bool {
+        self.is_usable() && self.channel.status().in_flight == 0
+    }
+
     /// Returns `None` some time after the connection has ended.
     pub(in crate::client) fn pool(&self) -> Option<Arc<Pool>> {
         self.pool.upgrade()
@@ -199,8 +216,7 @@ impl Drop for Lease {
     fn drop(&mut self) {
         // While a consumer waits for a free channel, this one closes instead.
         if let Some(pool) = self.pool()
-            && self.is_usable()
-            && self.channel.status().in_flight == 0
+            && self.is_at_rest()
             && !pool.waiters().has_other()
         {
             let idle = Idle {

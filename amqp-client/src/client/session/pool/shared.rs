@@ -3,6 +3,7 @@
 //! publishes, and becomes idle when its last user is done.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
@@ -44,8 +45,35 @@ impl Pool {
         if self.low_disk.is_low() {
             return None;
         }
-        let state = self.shared.0.lock();
-        with_options(state.by_exchange.get(exchange)?, options, stream)?.opened()
+        let mut state = self.shared.0.lock();
+        match state.by_exchange.get(exchange) {
+            Some(all) => with_options(all, options, stream)?.opened(),
+            None => self.reassign(&mut state, exchange, options, stream),
+        }
+    }
+
+    /// Gives an exchange without a channel that of another one, if the pool would
+    /// [reuse](Self::lease) it anyway. This saves the way through two tasks.
+    #[cold]
+    fn reassign(
+        &self,
+        state: &mut State,
+        exchange: &ShortStr<'static>,
+        options: &ConfirmOptions,
+        stream: Option<StreamId>,
+    ) -> Option<Opened<Lease>> {
+        if !self.would_reuse_shared(options, stream) {
+            return None;
+        }
+        let is_free = |lease: &Lease| lease.is_at_rest() && lease.substitute.get().is_none();
+        let shared: Shared = state.take(|shared| {
+            shared.channel.is_unused()
+                && shared.is_for(options, stream)
+                && shared.channel.value().is_some_and(is_free)
+        })?;
+        let channel: Option<Opened<Lease>> = shared.channel.opened();
+        state.by_exchange.insert(exchange.clone(), vec![shared]);
+        channel.inspect(|channel| channel.note_exchange(exchange))
     }
 
     /// Returns the shared channel for this exchange, and opens it if necessary.
@@ -100,20 +128,7 @@ impl SharedChannels {
 
     /// Retires the next channel that fits, and returns it.
     pub(super) fn retire(&self, fits: impl Fn(&Opening<Lease>) -> bool) -> Option<Opening<Lease>> {
-        let state: &mut State = &mut self.0.lock();
-        let last: &ShortStr<'static> = &state.last_retired;
-        let later = state.by_exchange.range((Excluded(last.clone()), Unbounded));
-        let mut exchanges = later.chain(state.by_exchange.range(..=last.clone()));
-        let (exchange, index) = exchanges.find_map(|(exchange, all)| {
-            let index: usize = all.iter().position(|shared| fits(&shared.channel))?;
-            Some((exchange.clone(), index))
-        })?;
-        let all: &mut Vec<Shared> = state.by_exchange.get_mut(&exchange)?;
-        let retired: Shared = all.remove(index);
-        if all.is_empty() {
-            state.by_exchange.remove(&exchange);
-        }
-        state.last_retired = exchange;
+        let retired: Shared = self.0.lock().take(|shared| fits(&shared.channel))?;
         Some(retired.channel)
     }
 
@@ -151,14 +166,44 @@ impl SharedChannels {
     }
 }
 
+impl State {
+    /// Removes the next channel that fits.
+    fn take(&mut self, fits: impl Fn(&Shared) -> bool) -> Option<Shared> {
+        let find = |(exchange, all): (&ShortStr<'static>, &Vec<Shared>)| {
+            all.iter()
+                .position(&fits)
+                .map(|index| (exchange.clone(), index))
+        };
+        let mut later = self
+            .by_exchange
+            .range::<ShortStr<'static>, _>((Excluded(&self.last_retired), Unbounded));
+        let from_start = || self.by_exchange.iter().find_map(find);
+        let (exchange, index) = later.find_map(find).or_else(from_start)?;
+        let Entry::Occupied(mut all) = self.by_exchange.entry(exchange) else {
+            return None;
+        };
+        let taken: Shared = all.get_mut().remove(index);
+        self.last_retired = all.key().clone();
+        if all.get().is_empty() {
+            all.remove();
+        }
+        Some(taken)
+    }
+}
+
+impl Shared {
+    #[inline]
+    fn is_for(&self, options: &ConfirmOptions, stream: Option<StreamId>) -> bool {
+        self.stream == stream && self.options == *options
+    }
+}
+
 #[inline]
 fn with_options<'s>(
     all: &'s [Shared],
     options: &ConfirmOptions,
     stream: Option<StreamId>,
 ) -> Option<&'s Opening<Lease>> {
-    let found: &Shared = all
-        .iter()
-        .find(|shared| shared.stream == stream && shared.options == *options)?;
+    let found: &Shared = all.iter().find(|shared| shared.is_for(options, stream))?;
     Some(&found.channel)
 }
