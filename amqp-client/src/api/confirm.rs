@@ -3,9 +3,10 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 
 use crate::driver::{ChannelCore, Patience, PublishSpan, Yielding};
+use crate::message::Publication;
 use crate::outcome::Outcome;
 use crate::proto::PublishSeq;
 
@@ -57,6 +58,27 @@ impl Confirm {
         self
     }
 
+    /// Leaves it to the outcome to wake `waker`. Returns a waker that is due now.
+    #[inline]
+    pub(crate) fn wake_at_outcome(&self, waker: Waker) -> Option<Waker> {
+        self.core().wake_at_outcome(self.seq, waker)
+    }
+
+    /// Ends the wait. Without an outcome, returns a copy of the message.
+    pub(crate) fn outcome_or_copy(mut self) -> Result<Outcome, Box<Publication>> {
+        let outcome: Outcome = self.core().outcome_or_copy(self.seq)?;
+        self.complete(&outcome);
+        Ok(outcome)
+    }
+
+    #[inline(always)]
+    fn core(&self) -> &Arc<ChannelCore> {
+        let waiting: Option<&Waiting> = self.waiting.as_ref();
+        &waiting
+            .expect("a confirm is not polled after it has completed")
+            .core
+    }
+
     #[inline]
     fn complete(&mut self, outcome: &Outcome) {
         if let Some(Waiting { core, span }) = self.waiting.take() {
@@ -81,10 +103,7 @@ impl Future for Confirm {
     // Without `always`, the compiler would not inline this function, and each publish would cost 20 more instructions.
     #[inline(always)]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Outcome> {
-        let Waiting { core, .. } = self
-            .waiting
-            .as_ref()
-            .expect("a confirm is not polled after it has completed");
+        let core: &Arc<ChannelCore> = self.core();
         // Its publish has been checked too, so every fourth confirm is enough.
         if self.seq.0 & 3 == 0 {
             ready!(

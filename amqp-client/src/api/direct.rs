@@ -1,10 +1,11 @@
-//! A publish and the wait for its outcome in one future, for the fast path of `Publisher`.
+//! The cheapest ways to publish a message that need not wait, for `Publisher`.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
 
 use super::channel::ConfirmChannel;
-use crate::driver::{ChannelCore, PublishSpan};
+use super::confirm::Confirm;
+use crate::driver::{ChannelCore, PublishSpan, Role};
 use crate::error::NotSent;
 use crate::message::Unsent;
 use crate::outcome::Outcome;
@@ -22,6 +23,20 @@ impl ConfirmChannel {
             core: &self.core,
             unsent,
             sent: None,
+            role: Role::Follower,
+        }
+    }
+
+    /// Publishes a message if it can be sent without waiting. Otherwise the caller tries again.
+    #[inline]
+    pub(crate) fn try_send(&self, unsent: &mut Unsent) -> Option<Confirm> {
+        let span: PublishSpan = PublishSpan::begin(self.core.id().number, unsent);
+        match self.core.publish(unsent) {
+            Ok(Some(seq)) => Some(Confirm::new(&self.core, seq, span)),
+            Ok(None) | Err(_) => {
+                span.postponed();
+                None
+            }
         }
     }
 }
@@ -30,6 +45,7 @@ struct Direct<'c, 'u> {
     core: &'c ChannelCore,
     unsent: &'u mut Unsent,
     sent: Option<(PublishSeq, PublishSpan)>,
+    role: Role,
 }
 
 impl Direct<'_, '_> {
@@ -38,8 +54,12 @@ impl Direct<'_, '_> {
         let span: PublishSpan = PublishSpan::begin(self.core.id().number, self.unsent);
         // The waker goes in with the message, so the lock is taken once and not four times.
         match self.core.publish_and_wait(self.unsent, waker) {
-            Ok(seq) => {
+            Ok((seq, role)) => {
                 self.sent = Some((seq, span));
+                self.role = role;
+                if role == Role::Leader {
+                    waker.wake_by_ref();
+                }
                 Ok(())
             }
             Err(reason) => {
@@ -49,6 +69,13 @@ impl Direct<'_, '_> {
                 }
                 Err(reason)
             }
+        }
+    }
+
+    #[inline]
+    fn stop_leading(&mut self) {
+        if std::mem::replace(&mut self.role, Role::Follower) == Role::Leader {
+            self.core.release_burst();
         }
     }
 }
@@ -62,6 +89,7 @@ impl Future for Direct<'_, '_> {
             self.send(cx.waker())?;
             return Poll::Pending;
         };
+        self.stop_leading();
         let outcome: Outcome = match self.core.take_acked(seq) {
             true => Outcome::Acked,
             false => ready!(self.core.poll_outcome(seq, cx)),
@@ -77,6 +105,7 @@ impl Drop for Direct<'_, '_> {
     #[inline]
     fn drop(&mut self) {
         if let Some((seq, _)) = self.sent {
+            self.stop_leading();
             self.core.forget_publish(seq);
         }
     }

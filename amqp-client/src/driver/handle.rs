@@ -9,13 +9,14 @@ use amqp_codec::connection::TuneOk;
 use amqp_codec::{MethodId, ReplyCode, Request, ShortStr};
 use tracing::Span;
 
+use super::burst::Role;
 use super::call::Call;
 use super::event::Event;
 use super::state::{OutcomeWaker, Shared, State};
 use super::trace::channel_span;
 use crate::config::Deadlines;
 use crate::error::{Closed, Error, NotSent, UsageError};
-use crate::message::Unsent;
+use crate::message::{Publication, Unsent};
 use crate::outcome::{Outcome, Returned};
 use crate::proto::{
     Behaviour, ChannelId, ChannelView, ConfirmStatus, Delivery, PublishId, PublishSeq, RequestId,
@@ -288,15 +289,20 @@ impl ChannelCore {
         self.shared().publish(&self.id, self.slot, unsent)
     }
 
-    /// Like [`publish`](Self::publish) in confirm mode, and wakes `waker` for the outcome.
+    /// Like [`publish`](Self::publish) in confirm mode, and wakes `waker` for the outcome. A leader
+    /// has to call [`release_burst`](Self::release_burst) soon.
     #[inline]
     pub(crate) fn publish_and_wait(
         &self,
         unsent: &mut Unsent,
         waker: &Waker,
-    ) -> Result<PublishSeq, NotSent> {
+    ) -> Result<(PublishSeq, Role), NotSent> {
         self.shared()
             .publish_and_wait(&self.id, self.slot, unsent, waker)
+    }
+
+    pub(crate) fn release_burst(&self) {
+        self.shared().release_burst();
     }
 
     /// Returns `true` if the publish is acked and its channel has not ended. In that case, removes the stored outcome.
@@ -311,6 +317,18 @@ impl ChannelCore {
         self.shared().poll(cx, |state, wakeup| {
             state.poll_outcome(&self.id, seq, wakeup)
         })
+    }
+
+    /// Stores the waker for the outcome of a publish. If the outcome is there, returns the waker.
+    #[inline]
+    pub(crate) fn wake_at_outcome(&self, seq: PublishSeq, waker: Waker) -> Option<Waker> {
+        self.shared().wake_at_outcome(&self.id, seq, waker)
+    }
+
+    /// Takes the outcome of a publish. If it has none yet, returns a copy of its message.
+    pub(crate) fn outcome_or_copy(&self, seq: PublishSeq) -> Result<Outcome, Box<Publication>> {
+        self.shared()
+            .with(|state| state.outcome_or_copy(&self.id, seq))
     }
 
     /// Discards the outcome of a publish whose [`Confirm`](crate::Confirm) was dropped.

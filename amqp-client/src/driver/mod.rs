@@ -5,6 +5,7 @@
 //! is held only for short operations. A handle encodes its frames directly into the outgoing buffer, and wakes the
 //! task. The task writes the buffer, reads from the socket, and wakes the handles that wait for a result.
 
+mod burst;
 mod call;
 mod connect;
 mod consume;
@@ -25,6 +26,7 @@ mod tls;
 pub(crate) mod trace;
 mod yielding;
 
+pub(crate) use burst::Role;
 pub(crate) use call::{Call, close_result};
 pub(crate) use connect::{connect, open_over};
 pub use event::Event;

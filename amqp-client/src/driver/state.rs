@@ -35,6 +35,7 @@ use self::requests::RequestSlot;
 use self::returns::{ReturnTotals, ReturnsQueue};
 pub(super) use self::turns::Turns;
 use self::waiting::{Queue, RoomWaiters};
+use super::burst::{Burst, Role};
 use super::discards::Discards;
 use super::event::Event;
 use super::later::{self, Later, Wakeup};
@@ -98,7 +99,7 @@ impl Shared {
     }
 
     /// Like [`publish`](Self::publish) on a channel in confirm mode, but also stores the waker for
-    /// the outcome.
+    /// the outcome, and takes part in a [`Burst`].
     #[inline]
     pub(super) fn publish_and_wait(
         &self,
@@ -106,16 +107,40 @@ impl Shared {
         slot: usize,
         unsent: &mut Unsent,
         waker: &Waker,
-    ) -> Result<PublishSeq, NotSent> {
+    ) -> Result<(PublishSeq, Role), NotSent> {
         // Declared before the guard, and therefore dropped after it.
         let mut waker: Option<Waker> = Some(waker.clone());
         let mut state = self.state.lock();
         let seq: PublishSeq = state.publish(id, slot, unsent)?.unwrap_or(PublishSeq(0));
         state.wait_for_outcome(id, seq, &mut waker);
-        if state.asleep {
+        let waiting: usize = state.conn.bytes_waiting();
+        let role: Role = state.burst.join(waiting);
+        if state.asleep && !state.burst.holds(waiting) {
             unlock(state, true);
         }
-        Ok(seq)
+        Ok((seq, role))
+    }
+
+    /// Stores the waker for the outcome of a publish. If the outcome is there, returns the waker.
+    #[inline]
+    pub(super) fn wake_at_outcome(
+        &self,
+        id: &ChannelId,
+        seq: PublishSeq,
+        waker: Waker,
+    ) -> Option<Waker> {
+        match self.state.lock().conn.open_publish(id, seq) {
+            Some((_, stored)) => stored.0.replace(waker),
+            None => Some(waker),
+        }
+    }
+
+    /// The leader of a [`Burst`] calls this when it is polled again, or dropped.
+    pub(super) fn release_burst(&self) {
+        let mut state = self.state.lock();
+        if state.burst.release() {
+            unlock(state, true);
+        }
     }
 
     /// Returns true if the publish is acked and its channel has not ended. In that case, removes the stored outcome.
@@ -142,8 +167,7 @@ impl Shared {
                 state.discards.add(reason);
             }
             // The woken thread may take this one's core at once, and would then do so for each
-            // wake. It finds the other wakes in the state, and carries them out itself. A task
-            // with 1,000 small publishes in flight needs this: it saves 7% of their CPU time.
+            // wake. It finds the other wakes in the state, and carries them out itself.
             if let Some(first) = state.later.take_first_of_many() {
                 MutexGuard::unlocked(&mut state, || first.wake());
             }
@@ -223,6 +247,7 @@ pub(super) struct State {
     pub(super) conn: Connection<OutcomeWaker>,
     pub(super) discards: Discards,
     pub(super) turns: Turns,
+    pub(super) burst: Burst,
     /// Work to do after the state is unlocked.
     later: Later,
     /// A scratch buffer for settled publishes whose futures must be woken. It is kept to reuse its allocation.
@@ -276,6 +301,7 @@ impl State {
             conn,
             discards: Discards::default(),
             turns: Turns::default(),
+            burst: Burst::Quiet,
             later: Later::default(),
             settled: VecDeque::new(),
             delivered: VecDeque::new(),

@@ -156,6 +156,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
         let batch = &mut self.batch;
         let is_new = self.shared.with_task(&mut self.later, |state| {
             state.set_awake();
+            state.burst.release();
             state.conn.poll_transmit(now, batch)
         });
         if is_new {
@@ -199,6 +200,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
         loop {
             let (has_more_input, challenge) = shared.with_task(later, |state| {
                 let has_more_input = state.conn.handle_some_input(now, input, FRAMES_PER_LOCK);
+                state.burst.note_confirms(state.conn.settled_len(), now);
                 (has_more_input, state.conn.take_challenge())
             });
             if let Some(challenge) = challenge {
@@ -313,8 +315,11 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
                 // Since the pause, the program may have taken deliveries, or the unsent replies may have been written.
                 Reading::Paused => state.may_read(),
             };
+            let burst_end: Option<Instant> = state.burst.deadline(now);
             // Checks for new output, because a handle may have added frames since the task took the last batch.
-            let may_write = read_deadline.is_none() && batch.is_empty();
+            let may_write = read_deadline.is_none()
+                && batch.is_empty()
+                && !state.burst.holds(state.conn.bytes_waiting());
             if can_read_more
                 || has_more_to_wake
                 || (may_write && state.conn.poll_transmit(now, batch))
@@ -322,7 +327,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
                 return Next::Round;
             }
             state.set_asleep(waker);
-            Next::Sleep(deadline)
+            Next::Sleep(deadline.into_iter().chain(burst_end).min())
         });
         if !had_batch && !self.batch.is_empty() {
             trace_sent(&self.batch);

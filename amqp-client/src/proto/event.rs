@@ -114,6 +114,10 @@ impl<P> Events<P> {
         move_all(&mut self.settled, taken);
     }
 
+    pub(super) fn settled_len(&self) -> usize {
+        self.settled.len()
+    }
+
     /// Removes and returns the next settled publish.
     pub(super) fn next_settled(&mut self) -> Option<(PublishId, P)> {
         self.settled.pop_front()

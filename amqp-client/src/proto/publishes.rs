@@ -279,6 +279,13 @@ impl<P: PublishData> Publishes<P> {
         }
     }
 
+    /// Returns the message and the data of a publish that has no outcome yet.
+    #[inline]
+    pub(crate) fn get_open(&mut self, seq: PublishSeq) -> Option<(&Publication, &mut P)> {
+        let open: &mut Open<P> = self.open.get_mut(seq.0)?;
+        Some((&open.publication, &mut open.data))
+    }
+
     /// Packs the body of a new publish with other small ones, if that pays. Returns its data.
     #[inline]
     pub(crate) fn pack(&mut self, seq: PublishSeq) -> Option<&mut P> {

@@ -191,6 +191,9 @@ impl<'a> Excuses<'a> {
             // While a stream is empty, the client asks from time to time whether it is a new one.
             "NOT FORCED: pause until a new stream is noticed"
                 if wait.work == Work::Delivery && wait.queue.is_some_and(is_replaced) => 1000;
+            // The first publish of a burst starts the write for all.
+            "NOT FORCED: pause behind a publish that is not polled"
+                if self.was_under(wait, Circumstance::CallNotPolled) => 1;
             // The client looks from time to time whether a stall holds anybody up.
             "NOT FORCED: pause until a slow reader gets a limit"
                 if self.was_under(wait, Circumstance::UnlimitedReader) => 100;

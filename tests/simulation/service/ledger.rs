@@ -34,6 +34,7 @@ pub(super) struct Ledger {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Circumstance {
     FewFreeChannels,
+    CallNotPolled,
     /// Of a subscription to this queue.
     PrefetchChanged(usize),
     /// The client finds out that this stream is a new one.

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::excuses::Excuses;
 use super::incident::Cause;
-use super::ledger::NEGLECT;
+use super::ledger::{Circumstance, NEGLECT};
 use super::progress::{Wait, Work, ready_since};
 use super::stage::{Flag, Stage, id_of};
 use crate::random::Random;
@@ -124,6 +124,8 @@ impl User {
                 return None;
             }
             self.stage.saw("call not polled");
+            self.stage
+                .holds(self.service.number, Circumstance::CallNotPolled, NEGLECT);
             sleep(self.random.millis(NEGLECT)).await;
         }
         self.finish(what, work, deadlines, call).await

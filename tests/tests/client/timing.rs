@@ -52,22 +52,50 @@ async fn closing_an_idle_sink_ends_the_task_that_waits_for_its_outcomes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_publish_is_written_at_once_even_if_it_is_not_polled_again() {
-    let (client, mut peer, _servers) = connected().await;
-    let publisher = client.publisher();
-    let publish = || Box::pin(publisher.publish("", "work", message("tea")));
-    let server = async {
-        let channel = peer.open_confirm_channel().await;
-        for _ in 0..8 {
-            peer.expect_publish().await;
+async fn a_burst_of_publishes_waits_only_while_its_first_is_not_polled() {
+    for (confirms, then, expected_ms) in [
+        (8, "await", 0),
+        (8, "drop", 0),
+        (8, "stall", 1),
+        (7, "stall", 0),
+    ] {
+        let (client, mut peer, _servers) = connected().await;
+        let publisher = client.publisher();
+        let publish = || Box::pin(publisher.publish("", "work", message("tea")));
+        let server = async {
+            let channel = peer.open_confirm_channel().await;
+            for _ in 0..confirms {
+                peer.expect_publish().await;
+            }
+            peer.send_ack(channel, confirms, true).await;
+        };
+        tokio::join!(join_all((0..confirms).map(|_| publish())), server);
+        let (began, mut burst) = (Instant::now(), [publish(), publish()]);
+        for publish in burst.iter_mut().filter(|_| then != "await") {
+            assert!(publish.now_or_never().is_none());
         }
-        peer.send_ack(channel, 8, true).await;
-    };
-    tokio::join!(join_all((0..8).map(|_| publish())), server);
-    let (began, mut next) = (Instant::now(), publish());
-    assert!(next.as_mut().now_or_never().is_none());
-    peer.expect_publish().await;
-    assert_eq!(began.elapsed(), Duration::ZERO);
+        let program = async {
+            match then {
+                "await" => drop(join_all(&mut burst).await),
+                "drop" => burst[0] = publish(),
+                _ => {}
+            }
+            std::future::pending().await
+        };
+        let server = async {
+            peer.expect_publish().await;
+            peer.expect_publish().await;
+        };
+        tokio::select! {
+            () = program => {}
+            () = server => {}
+        }
+        assert_eq!(
+            began.elapsed().as_millis(),
+            expected_ms,
+            "{confirms} {then}"
+        );
+    }
 }
 
 /// A subscription for which the peer has sent one message, and its channel.

@@ -72,22 +72,40 @@ impl State {
         wakeup: &mut Wakeup<'_>,
     ) -> Poll<Outcome> {
         match self.conn.publish_state(channel, seq) {
-            PublishState::Settled(mut outcome) => {
-                if let Outcome::Unknown {
-                    reason: reason @ UnknownReason::TimedOut,
-                    ..
-                } = &mut outcome
-                {
-                    *reason = self.why_unconfirmed();
-                }
-                Poll::Ready(outcome)
-            }
+            PublishState::Settled(outcome) => Poll::Ready(self.explain_timeout(outcome)),
             PublishState::Open(waker) => {
                 wakeup.store(&mut waker.0, &mut self.later);
                 Poll::Pending
             }
             PublishState::Missing => Poll::Ready(untracked()),
         }
+    }
+
+    /// Takes the outcome of a publish. If it has none yet, returns a copy of its message.
+    pub(in crate::driver) fn outcome_or_copy(
+        &mut self,
+        channel: &ChannelId,
+        seq: PublishSeq,
+    ) -> Result<Outcome, Box<Publication>> {
+        if let Some((publication, _)) = self.conn.open_publish(channel, seq) {
+            return Err(Box::new(publication.clone()));
+        }
+        Ok(match self.conn.publish_state(channel, seq) {
+            PublishState::Settled(outcome) => self.explain_timeout(outcome),
+            PublishState::Open(_) | PublishState::Missing => untracked(),
+        })
+    }
+
+    #[inline]
+    fn explain_timeout(&self, mut outcome: Outcome) -> Outcome {
+        if let Outcome::Unknown {
+            reason: reason @ UnknownReason::TimedOut,
+            ..
+        } = &mut outcome
+        {
+            *reason = self.why_unconfirmed();
+        }
+        outcome
     }
 
     /// Discards the outcome of a publish whose `Confirm` was dropped. If the broker returns the message, the message

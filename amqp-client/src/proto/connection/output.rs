@@ -58,6 +58,12 @@ impl<P: PublishData> Connection<P> {
         handed_out.saturating_sub(batch.remaining() as u64)
     }
 
+    /// The bytes that wait for [`poll_transmit`](Self::poll_transmit).
+    #[inline]
+    pub(crate) fn bytes_waiting(&self) -> usize {
+        self.shared.outgoing.waiting()
+    }
+
     /// The channels on which the broker may not have read a publish or a settlement yet.
     pub(crate) fn channels_to_flush(&self) -> Result<Vec<ChannelId>, UsageError> {
         self.check_open()?;

@@ -8,6 +8,7 @@ use amqp_codec::frame;
 use bytes::Bytes;
 
 use super::{Connection, find_channel};
+use crate::message::Publication;
 use crate::proto::channel::{Channel, Mode};
 use crate::proto::delivery::Delivery;
 use crate::proto::event::Event;
@@ -42,6 +43,16 @@ impl<P: PublishData> Connection<P> {
             None if id.connection == self.id => take_ended_outcome(&mut self.ended, id, seq),
             None => PublishState::Missing,
         }
+    }
+
+    /// Returns the message and the `P` of a publish that has no outcome yet.
+    #[inline]
+    pub(crate) fn open_publish(
+        &mut self,
+        id: &ChannelId,
+        seq: PublishSeq,
+    ) -> Option<(&Publication, &mut P)> {
+        find_publishes(&mut self.channels, id)?.get_open(seq)
     }
 
     /// Packs the body of a new publish with other small ones, if that pays. Returns its `P`.
@@ -79,6 +90,11 @@ impl<P: PublishData> Connection<P> {
     /// Whether [`poll_event`](Self::poll_event) would return an event.
     pub fn has_events(&self) -> bool {
         !self.shared.events.is_empty()
+    }
+
+    /// How many publishes [`take_settled`](Self::take_settled) would return.
+    pub(crate) fn settled_len(&self) -> usize {
+        self.shared.events.settled_len()
     }
 
     /// Moves the settled publishes (the publishes that have an outcome) to the end of `taken`. Get each

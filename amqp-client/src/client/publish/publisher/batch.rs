@@ -1,13 +1,12 @@
 //! Publishing a list of messages.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use amqp_codec::{ShortStr, TooLong};
 use tokio::time::Instant;
 
 use super::Publisher;
-use super::publish::Publish;
+use super::publish::{Ending, Publish};
 use super::search::{Search, fingerprint};
 use super::ticket::Ticket;
 use crate::client::publish::decision::{RetryPhase, Scope, may_be_refused};
@@ -112,23 +111,23 @@ impl Batch {
             let mut publish: Box<Publish> =
                 Publish::new(client, options, number, publication, origin, began);
             let window: Option<usize> = publisher.continue_search(&mut publish);
-            let original: Arc<Publication> = publish.original.clone();
             let ticket = Ticket::if_valid(&publisher, publish, invalid);
-            started.push((id, record, original, window, ticket));
+            started.push((id, record, window, ticket));
         }
         let mut results = Vec::with_capacity(started.len());
         let mut ending: Option<UsageError> = None;
         let mut suspects: Vec<(u64, Option<usize>)> = Vec::new();
-        for (id, record, original, window, ticket) in started {
-            let mut result: Result<(), FailureReason> = async { ticket?.result().await }.await;
-            if !options.policy.keeps_order {
-                result = result.map_err(|reason| explain(reason, &mut ending));
-                if result.as_ref().is_err_and(may_be_refused) {
-                    suspects.push((fingerprint(&original), window));
+        for (id, record, window, ticket) in started {
+            let mut result: Ending = async { ticket?.result().await }.await;
+            if let Err(failure) = &mut result
+                && !options.policy.keeps_order
+            {
+                failure.reason = explain(failure.reason.clone(), &mut ending);
+                if may_be_refused(&failure.reason) {
+                    suspects.push((fingerprint(&failure.publication), window));
                 }
             }
-            let failure = |reason| PublishFailure::new(reason, Arc::unwrap_or_clone(original));
-            results.push(record.end(id, result.map_err(failure)));
+            results.push(record.end(id, result.map_err(|failure| *failure)));
         }
         let search: &mut Search = &mut publisher.queue.search.lock();
         let together: usize = suspects.len().min(options.confirm.max_in_flight);

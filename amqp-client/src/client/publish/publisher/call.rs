@@ -1,14 +1,14 @@
 //! One call of `publish`: the fast path, and the way into the queue if that is not enough.
 
+use std::future::ready;
 use std::pin::Pin;
-use std::sync::Arc;
 
 use amqp_codec::{ShortStr, TooLong};
 use tokio::time::Instant;
 
 use super::Publisher;
 use super::options::Options;
-use super::publish::{AttemptChannel, Publish, why_not_sent};
+use super::publish::{AttemptChannel, Ending, Publish, why_not_sent};
 use super::ticket::Ticket;
 use crate::client::publish::attempts::Next;
 use crate::client::publish::decision::Neighbours;
@@ -18,7 +18,7 @@ use crate::client::publish::failure::{
 use crate::client::publish::outcomes::PublishRecord;
 use crate::client::publish::prepare::id_origin;
 use crate::client::session::lazy::Opened;
-use crate::client::session::pool::{Lease, Pool, StreamId};
+use crate::client::session::pool::Lease;
 use crate::error::NotSent;
 use crate::message::{IdOrigin, Message, Publication, Unsent};
 use crate::names::placeholder_error;
@@ -26,6 +26,9 @@ use crate::outcome::Outcome;
 
 /// The channel and the result of an attempt that did not go through the queue.
 type DirectAttempt = (Opened<Lease>, Result<Outcome, NotSent>);
+
+/// What remains of a publish after the fast path.
+type Rest<'p> = Pin<Box<dyn Future<Output = Ending> + Send + 'p>>;
 
 impl Publisher {
     /// Publishes a message, and waits until a queue has it.
@@ -89,7 +92,7 @@ impl Publisher {
             let record = PublishRecord::new(&self.client.recorder, unsent.publication());
             let number: u64 = self.queue.next_number();
             // The block keeps its variables out of the future.
-            let rest: Pin<Box<_>> = {
+            let rest: Rest<'_> = {
                 let first: Option<DirectAttempt> =
                     match self.cached_channel(unsent.publication(), &invalid) {
                         // This is the fast path. Nearly every publish is acked at the first attempt.
@@ -102,10 +105,10 @@ impl Publisher {
                         }
                         None => None,
                     };
-                Box::pin(self.finish(unsent, invalid, number, record.began(), first))
+                self.finish(&mut unsent, invalid, number, record.began(), first)
             };
-            let result: Result<(), PublishFailure> = rest.await;
-            record.end(id, result)
+            let ending: Ending = rest.await;
+            record.end(id, ending.map_err(|failure| *failure))
         }
     }
 
@@ -113,12 +116,12 @@ impl Publisher {
     /// outcome, and any other is still in `unsent`.
     fn finish(
         &self,
-        mut unsent: Unsent,
+        unsent: &mut Unsent,
         invalid: Invalid,
         number: u64,
         began: Instant,
         first: Option<DirectAttempt>,
-    ) -> impl Future<Output = Result<(), PublishFailure>> {
+    ) -> Rest<'_> {
         let sent: Option<Publication> = match &first {
             Some((_, Ok(outcome))) => outcome.clone().into_publication(),
             Some((_, Err(_))) | None => None,
@@ -132,7 +135,6 @@ impl Publisher {
             unsent.id_origin,
             began,
         );
-        let original: Arc<Publication> = publish.original.clone();
         let next: Option<Next> = first.and_then(|(lease, result)| match result {
             Ok(outcome) => {
                 let channel = AttemptChannel { lease, spare: None };
@@ -145,18 +147,15 @@ impl Publisher {
                 _ => None,
             },
         });
-        // Thousands of these futures can wait, so they hold no more than this.
-        async move {
-            let failure = |reason| PublishFailure::new(reason, Arc::unwrap_or_clone(original));
-            let ticket: Result<Ticket<'_>, FailureReason> = match next {
-                Some(Next::End(result)) => return result.map_err(failure),
-                Some(Next::SendAgain) => Ticket::for_retry(self, publish).await,
-                None => Ticket::if_valid(self, publish, invalid),
-            };
-            match ticket {
-                Ok(mut ticket) => ticket.result().await.map_err(failure),
-                Err(reason) => Err(failure(reason)),
+        match next {
+            Some(Next::End(result)) => Box::pin(ready(publish.end(result))),
+            Some(Next::SendAgain) => {
+                Box::pin(async move { Ticket::for_retry(self, publish).await?.result().await })
             }
+            None => match Ticket::if_valid(self, publish, invalid) {
+                Ok(mut ticket) => Box::pin(async move { ticket.result().await }),
+                Err(failure) => Box::pin(ready(Err(failure))),
+            },
         }
     }
 
@@ -168,21 +167,15 @@ impl Publisher {
         publication: &Publication,
         invalid: &Invalid,
     ) -> Option<Opened<Lease>> {
-        let Options { confirm, route, .. } = &*self.options;
-        let sendable = invalid.is_none() && self.client.is_ready(publication);
+        let options: &Options = &self.options;
         // With `wait_for_returns`, the outcome may come after the deadline. The fast path has no timer of its own, so
         // such a publish goes through the queue.
-        if !sendable || self.client.is_suspect(publication) || confirm.return_wait.is_some() {
+        if invalid.is_some() || options.confirm.return_wait.is_some() {
             return None;
         }
-        if self.options.own_lane.is_some() || self.queue.holds_back(&self.options, publication) {
+        if options.own_lane.is_some() || self.queue.holds_back(options, publication) {
             return None;
         }
-        let stream: Option<StreamId> = self.client.stream_of(publication);
-        let cached = |pool: &Arc<Pool>| pool.cached(&publication.exchange, confirm, stream);
-        self.client
-            .connections
-            .with_publishing_pool(*route, cached)
-            .filter(|channel| channel.takes(&publication.routing_key))
+        options.ready_channel(&self.client, publication)
     }
 }

@@ -7,7 +7,7 @@
 //! | `ticket` | lets a caller join the queue, and wait for its result |
 //! | `handle` | `Publisher` and its setters |
 //! | `task`, then `round`, then `sender` | send the publishes of one lane of the queue |
-//! | `queue` | keeps the waiting publishes in order |
+//! | `queue`, then `lane` | keep the waiting publishes in order |
 //! | `search` | remembers which messages of a batch the broker may have refused |
 //! | `reply` | carries the task's reply to the caller |
 //! | `publish` | makes the attempts of one message |
@@ -16,6 +16,7 @@
 mod batch;
 mod call;
 mod handle;
+mod lane;
 mod options;
 mod publish;
 mod queue;

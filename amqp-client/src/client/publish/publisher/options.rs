@@ -1,6 +1,6 @@
 //! The options of a publisher.
 
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::hash::{BuildHasher, BuildHasherDefault};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -10,8 +10,13 @@ use amqp_codec::ShortStr;
 use super::unroutable::OnUnroutable;
 use crate::client::publish::decision::Policy;
 use crate::client::publish::prepare::Defaults;
+use crate::client::publish::state::PublishState;
 use crate::client::session::connections::Route;
+use crate::client::session::lazy::Opened;
+use crate::client::session::pool::{Lease, Pool, StreamId};
 use crate::config::ConfirmOptions;
+use crate::id_map::IdHasher;
+use crate::message::Publication;
 
 /// The documented default of [`Publisher::deadline`](crate::Publisher::deadline).
 const DEFAULT_DEADLINE: Duration = Duration::from_secs(30);
@@ -70,8 +75,26 @@ impl Options {
         }
     }
 
+    /// Returns the shared channel for a message, if both are ready. The channel may have closed.
+    #[inline]
+    pub(super) fn ready_channel(
+        &self,
+        client: &PublishState,
+        publication: &Publication,
+    ) -> Option<Opened<Lease>> {
+        if !client.is_ready(publication) || client.is_suspect(publication) {
+            return None;
+        }
+        let stream: Option<StreamId> = client.stream_of(publication);
+        let cached = |pool: &Arc<Pool>| pool.cached(&publication.exchange, &self.confirm, stream);
+        client
+            .connections
+            .with_publishing_pool(self.route, cached)
+            .filter(|channel| channel.takes(&publication.routing_key))
+    }
+
     /// Returns a key that is the same for the publishes that share a channel, and wait for it in
-    /// the same way.
+    /// the same way. Channels whose keys collide merely share a lane.
     pub(super) fn channel_key(&self, exchange: &ShortStr<'_>) -> u64 {
         let ConfirmOptions {
             max_in_flight,
@@ -82,6 +105,6 @@ impl Options {
         } = self.confirm;
         let channel = (max_in_flight, max_bytes, adds_return_number, return_wait);
         let waiting = (self.route, self.deadline, self.policy.waits_for_connection);
-        BuildHasherDefault::<DefaultHasher>::new().hash_one((exchange, channel, waiting))
+        BuildHasherDefault::<IdHasher>::new().hash_one((exchange, channel, waiting))
     }
 }

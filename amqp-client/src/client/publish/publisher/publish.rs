@@ -1,10 +1,11 @@
 //! One message of a publisher, and the steps of each attempt: get a connection, get a channel,
 //! send, settle.
 
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::options::{Options, OwnLane};
@@ -13,15 +14,17 @@ use crate::api::Confirm;
 use crate::client::publish::attempts::{Attempts, Next};
 use crate::client::publish::deadline::before;
 use crate::client::publish::decision::{Neighbours, RetryPhase};
-use crate::client::publish::failure::{FailureReason, NotSentReason, needs_new_channel};
+use crate::client::publish::failure::{
+    FailureReason, NotSentReason, PublishFailure, needs_new_channel,
+};
 use crate::client::publish::prepare::avoid_false_return;
 use crate::client::publish::state::PublishState;
 use crate::client::session::connections::{Connections, Route};
 use crate::client::session::lazy::Opened;
 use crate::client::session::pool::{Lease, Pool, StreamId};
 use crate::error::{Error, ErrorKind, NotSent};
-use crate::message::{IdOrigin, Publication};
-use crate::outcome::UnknownReason;
+use crate::message::{IdOrigin, Message, Publication, Unsent};
+use crate::outcome::{Outcome, UnknownReason};
 
 /// The header that marks a message as a possible duplicate: see
 /// [`Publisher::mark_duplicates`](crate::Publisher::mark_duplicates).
@@ -33,13 +36,18 @@ pub(super) struct Publish {
     /// Its place in the order of all publishes of the client.
     pub(super) number: u64,
     /// The message as the caller gets it back after a failure.
-    pub(super) original: Arc<Publication>,
+    original: Publication,
+    /// Whether a channel has the message of `original`, and will give it back unless it is acked.
+    is_lent: bool,
     /// A message is rerouted at most once, to prevent a loop.
     rerouted: Option<Box<Publication>>,
     /// A message that is sent again gets a number, so its id is then ignored.
     id_origin: IdOrigin,
     pub(super) attempts: Attempts,
 }
+
+/// The result of a publish. It is moved often, so the failure is boxed.
+pub(super) type Ending = Result<(), Box<PublishFailure>>;
 
 /// Where an attempt is made.
 #[derive(Clone, Copy, PartialEq)]
@@ -57,6 +65,13 @@ pub(super) struct AttemptChannel {
     pub(super) spare: Option<Arc<Pool>>,
 }
 
+impl AttemptChannel {
+    /// Why an attempt fails whose confirm has not come by the deadline.
+    pub(super) fn why_unconfirmed(&self) -> FailureReason {
+        FailureReason::Unknown(self.lease.why_unconfirmed())
+    }
+}
+
 impl Publish {
     pub(super) fn new(
         client: &Arc<PublishState>,
@@ -70,14 +85,25 @@ impl Publish {
             client: client.clone(),
             options: options.clone(),
             number,
-            original: Arc::new(publication),
+            original: publication,
+            is_lent: false,
             rerouted: None,
             id_origin,
             attempts: Attempts::new(options.policy, began, options.deadline),
         })
     }
 
-    /// The message as the next attempt sends it.
+    pub(super) fn end(self: Box<Self>, result: Result<(), FailureReason>) -> Ending {
+        result.map_err(|reason| self.fail(reason))
+    }
+
+    /// Gives the message back.
+    pub(super) fn fail(self: Box<Self>, reason: FailureReason) -> Box<PublishFailure> {
+        debug_assert!(!self.is_lent, "a failure without its message");
+        Box::new(PublishFailure::new(reason, self.original))
+    }
+
+    /// The message as the next attempt sends it. During an attempt, only its destination is valid.
     pub(super) fn publication(&self) -> &Publication {
         self.rerouted.as_deref().unwrap_or(&self.original)
     }
@@ -99,6 +125,23 @@ impl Publish {
             false => options.route,
         };
         Placement { route, window }
+    }
+
+    /// Returns the shared channel for the first attempt, if that need not wait for anything.
+    pub(super) fn ready_channel(&self, placement: Placement) -> Option<AttemptChannel> {
+        if placement.window.is_some() || !self.is_first_attempt() {
+            return None;
+        }
+        let lease: Opened<Lease> = self
+            .options
+            .ready_channel(&self.client, self.publication())?;
+        lease
+            .is_usable()
+            .then(|| AttemptChannel { lease, spare: None })
+    }
+
+    fn is_first_attempt(&self) -> bool {
+        self.attempts.history.last.is_none()
     }
 
     /// Returns the pool for this route. Waits for a connection if the policy allows it.
@@ -151,10 +194,35 @@ impl Publish {
         Ok(AttemptChannel { lease, spare })
     }
 
+    /// Like [`send`](Self::send), for a first attempt that neither waits nor fails. As on the fast
+    /// path, the channel gets the message itself, because a copy would cost a quarter more.
+    pub(super) fn try_send(&mut self, channel: &AttemptChannel) -> Option<Confirm> {
+        let lease: &Lease = &channel.lease;
+        let is_ready: bool = self.client.is_ready(&self.original) && !lease.low_disk.is_low();
+        let is_plain: bool = self.is_first_attempt() && channel.spare.is_none();
+        if !is_ready || !is_plain || Instant::now() >= self.attempts.until {
+            return None;
+        }
+        lease.note_exchange(&self.original.exchange);
+        let mut unsent = Unsent::new(Publication {
+            exchange: self.original.exchange.clone(),
+            routing_key: self.original.routing_key.clone(),
+            message: std::mem::replace(&mut self.original.message, Message::new(Bytes::new())),
+        });
+        unsent.id_origin = self.id_origin;
+        let confirm: Option<Confirm> = lease.try_send(&mut unsent);
+        match confirm {
+            Some(_) => self.is_lent = true,
+            None => self.original = unsent.take(),
+        }
+        confirm.map(Confirm::needed)
+    }
+
     /// Sends a copy of the message. If the channel has no room, waits until the deadline.
     pub(super) async fn send(&self, channel: &AttemptChannel) -> Result<Confirm, FailureReason> {
         let (client, options) = (&self.client, &self.options);
         let (lease, until) = (&channel.lease, self.attempts.until);
+        debug_assert!(!self.is_lent, "an attempt without its message");
         let no_room = || FailureReason::NotSent(NotSentReason::no_room(lease.pool().as_deref()));
         // No confirm could come in time, so the outcome would be unknown.
         if Instant::now() >= until {
@@ -177,15 +245,34 @@ impl Publish {
         }
     }
 
-    /// Waits for a confirm until the deadline. Is cancel safe.
-    pub(super) async fn outcome(
-        &self,
-        channel: &AttemptChannel,
-        confirm: &mut Confirm,
+    /// Reads the outcome of an attempt, and takes the message back.
+    #[inline]
+    pub(super) fn receive(&mut self, outcome: Outcome) -> Result<(), FailureReason> {
+        FailureReason::check(&outcome).inspect_err(|_| {
+            if let Some(publication) = outcome.into_publication() {
+                self.take_back(publication);
+            }
+        })
+    }
+
+    /// Stops waiting for a confirm. The attempt fails with `reason`, unless the outcome has come.
+    pub(super) fn stop_waiting(
+        &mut self,
+        confirm: Confirm,
+        reason: FailureReason,
     ) -> Result<(), FailureReason> {
-        match before(self.attempts.until, Pin::new(confirm)).await {
-            Some(outcome) => FailureReason::check(&outcome),
-            None => Err(FailureReason::Unknown(channel.lease.why_unconfirmed())),
+        match confirm.outcome_or_copy() {
+            Ok(outcome) => self.receive(outcome),
+            Err(copy) => {
+                self.take_back(*copy);
+                Err(reason)
+            }
+        }
+    }
+
+    fn take_back(&mut self, sent: Publication) {
+        if std::mem::take(&mut self.is_lent) {
+            self.original = sent;
         }
     }
 

@@ -18,9 +18,10 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tracing::Span;
 
+use super::lane::Lane;
 use super::options::{Options, OwnLane};
 use super::publish::Publish;
-use super::reply::{Reply, ReplyTo};
+use super::reply::Entrusted;
 use super::search::Search;
 use crate::client::publish::decision::{RetryPhase, SEARCH_FACTOR};
 use crate::client::publish::failure::{FailureReason, NotSentReason};
@@ -49,42 +50,44 @@ pub(super) enum LaneKey {
 #[derive(Default)]
 pub(super) struct Queue {
     /// Entries are answered and dropped outside of the lock.
-    lanes: Mutex<BTreeMap<LaneKey, Lane>>,
+    lanes: Mutex<BTreeMap<LaneKey, Running>>,
     next_number: AtomicU64,
     /// The number of lanes that the fast path could overtake. With 0, it needs no lock.
     lanes_to_mind: AtomicUsize,
+    /// The number of lanes that [branch off](LaneKey::is_branch). There are none without a fault.
+    branches: AtomicUsize,
     pub(super) search: Mutex<Search>,
 }
 
-#[derive(Default)]
-struct Lane {
-    /// The publishes by their numbers.
-    waiting: BTreeMap<u64, Entry>,
+/// A lane whose task runs.
+struct Running {
+    waiting: Lane<Entry>,
     /// Wakes the task when the lane has a new first publish, or stops.
     changed: Arc<Notify>,
 }
 
 pub(super) struct Entry {
-    pub(super) publish: Box<Publish>,
+    pub(super) publish: Entrusted,
     /// The caller's span, so that the message gets the context of that trace.
     pub(super) span: Span,
-    pub(super) reply: ReplyTo,
 }
 
 impl Entry {
     /// Whether the caller has given up, or its ordered publisher or batch has stopped.
     pub(super) fn is_withdrawn(&self) -> bool {
-        self.reply.mailbox.is_abandoned() || self.publish.is_stopped()
+        self.publish.mailbox.is_abandoned() || self.publish.is_stopped()
     }
 }
 
 impl LaneKey {
     /// Whether a publish on the fast path could overtake those of this lane.
     fn can_be_overtaken(&self) -> bool {
-        matches!(
-            self,
-            LaneKey::Shared { .. } | LaneKey::Queues { .. } | LaneKey::Destination { .. }
-        )
+        matches!(self, LaneKey::Shared { .. }) || self.is_branch()
+    }
+
+    /// Whether the lane gets its publishes from that of a shared channel.
+    fn is_branch(&self) -> bool {
+        matches!(self, LaneKey::Queues { .. } | LaneKey::Destination { .. })
     }
 
     /// Returns the lane that a publish joins.
@@ -130,17 +133,32 @@ impl Queue {
         self.lanes_to_mind.load(Ordering::Acquire) > 0 && self.has_lane_for(options, publication)
     }
 
-    #[cold]
+    #[inline(never)]
     fn has_lane_for(&self, options: &Options, publication: &Publication) -> bool {
         let channel: u64 = options.channel_key(&publication.exchange);
         self.has_lane(&LaneKey::Shared { channel })
-            || self.has_lane(&LaneKey::destination(channel, publication))
+            || self.has_destination(channel, publication)
             || self.has_slow_queues(channel)
     }
 
+    fn has_destination(&self, channel: u64, publication: &Publication) -> bool {
+        self.has_branches() && self.has_lane(&LaneKey::destination(channel, publication))
+    }
+
     fn has_slow_queues(&self, channel: u64) -> bool {
-        let [first, last] = [0, u64::MAX].map(|queues| LaneKey::Queues { channel, queues });
-        self.lanes.lock().range(first..=last).next().is_some()
+        let key = |queues: u64| LaneKey::Queues { channel, queues };
+        let is_there = || {
+            self.lanes
+                .lock()
+                .range(key(0)..=key(u64::MAX))
+                .next()
+                .is_some()
+        };
+        self.has_branches() && is_there()
+    }
+
+    fn has_branches(&self) -> bool {
+        self.branches.load(Ordering::Acquire) > 0
     }
 
     fn has_lane(&self, key: &LaneKey) -> bool {
@@ -154,9 +172,8 @@ impl Queue {
         };
         let publication: &Publication = publish.publication();
         let client: &PublishState = &publish.client;
-        let key: LaneKey = LaneKey::destination(channel, publication);
-        if client.is_suspect(publication) || self.has_lane(&key) {
-            return Some(key);
+        if client.is_suspect(publication) || self.has_destination(channel, publication) {
+            return Some(LaneKey::destination(channel, publication));
         }
         let is_held_up: bool = client.topology.awaits_queue(publication);
         if !is_held_up && !self.has_slow_queues(channel) {
@@ -179,17 +196,22 @@ impl Queue {
             return None;
         }
         let mut new_task = None;
-        let lane: &mut Lane = lanes.entry(key.clone()).or_insert_with(|| {
-            let lane: Lane = Lane::default();
+        let lane: &mut Running = lanes.entry(key.clone()).or_insert_with(|| {
+            let lane = Running {
+                waiting: Lane::new(),
+                changed: Arc::default(),
+            };
             let runtime = entry.publish.client.connections.runtime.clone();
             new_task = Some((runtime, lane.changed.clone()));
             self.lanes_to_mind
                 .fetch_add(key.can_be_overtaken().into(), Ordering::Release);
+            self.branches
+                .fetch_add(key.is_branch().into(), Ordering::Release);
             lane
         });
         lane.waiting.insert(number, entry);
         let changed: Option<Arc<Notify>> =
-            (lane.first() == Some(number)).then(|| lane.changed.clone());
+            (lane.waiting.first() == Some(number)).then(|| lane.changed.clone());
         drop(lanes);
         if let (None, Some(changed)) = (&new_task, changed) {
             changed.notify_one();
@@ -200,30 +222,36 @@ impl Queue {
     /// Takes the first publish of a lane. If there is none, the lane ends, and so must its task.
     pub(super) fn take_or_end(&self, key: &LaneKey) -> Option<Entry> {
         let mut lanes = self.lanes.lock();
-        let first: Option<Entry> = lanes.get_mut(key)?.take_first();
+        let first: Option<Entry> = lanes.get_mut(key)?.waiting.take_first();
         if first.is_none() {
             lanes.remove(key);
             self.lanes_to_mind
                 .fetch_sub(key.can_be_overtaken().into(), Ordering::Release);
+            self.branches
+                .fetch_sub(key.is_branch().into(), Ordering::Release);
         }
         first
     }
 
     /// Takes the first publish of a lane.
     pub(super) fn take(&self, key: &LaneKey) -> Option<Entry> {
-        self.lanes.lock().get_mut(key)?.take_first()
+        self.lanes.lock().get_mut(key)?.waiting.take_first()
     }
 
     /// Whether a publish with a lower number waits in the lane.
     pub(super) fn has_earlier(&self, key: &LaneKey, number: u64) -> bool {
-        let first: Option<u64> = self.lanes.lock().get(key).and_then(Lane::first);
+        let first: Option<u64> = self
+            .lanes
+            .lock()
+            .get(key)
+            .and_then(|lane| lane.waiting.first());
         first.is_some_and(|first| first < number)
     }
 
     /// Removes a publish that has joined this lane, unless a task has taken it.
     pub(super) fn remove(&self, key: &LaneKey, number: u64) -> Option<Entry> {
         let mut lanes = self.lanes.lock();
-        let remove = |lane: &mut Lane| lane.waiting.remove(&number);
+        let remove = |lane: &mut Running| lane.waiting.as_map().remove(&number);
         let found: Option<Entry> = lanes.get_mut(key).and_then(remove);
         // It may have moved to the lane of its destination.
         found.or_else(|| lanes.values_mut().find_map(remove))
@@ -235,7 +263,7 @@ impl Queue {
         if result.is_err() {
             self.stop_if_ordered(&entry.publish);
         }
-        entry.reply.send(Reply::End(result));
+        entry.publish.end(result);
     }
 
     /// Fails a publish that has waited in vain.
@@ -265,7 +293,7 @@ impl Queue {
         let Some(lane) = lanes.get_mut(&LaneKey::Own(own.id)) else {
             return;
         };
-        let stopped: BTreeMap<u64, Entry> = lane.waiting.split_off(&number);
+        let stopped: BTreeMap<u64, Entry> = lane.waiting.as_map().split_off(&number);
         let changed: Arc<Notify> = lane.changed.clone();
         drop(lanes);
         changed.notify_one();
@@ -279,17 +307,7 @@ impl Queue {
 
     /// Whether a publish waits in a lane, and no task has taken it.
     pub(super) fn contains(&self, key: &LaneKey, number: u64) -> bool {
-        let has_it = |lane: &Lane| lane.waiting.contains_key(&number);
-        self.lanes.lock().get(key).is_some_and(has_it)
-    }
-}
-
-impl Lane {
-    fn first(&self) -> Option<u64> {
-        self.waiting.first_key_value().map(|(number, _)| *number)
-    }
-
-    fn take_first(&mut self) -> Option<Entry> {
-        self.waiting.pop_first().map(|(_, entry)| entry)
+        let has_it = |lane: &mut Running| lane.waiting.as_map().contains_key(&number);
+        self.lanes.lock().get_mut(key).is_some_and(has_it)
     }
 }

@@ -4,7 +4,7 @@
 //! publish that the runtime drops.
 
 use std::any::Any;
-use std::pin::Pin;
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
@@ -13,24 +13,19 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::publish::{AttemptChannel, Publish};
+use super::publish::{AttemptChannel, Ending, Publish};
 use crate::api::Confirm;
 use crate::client::publish::failure::{FailureReason, NotSentReason};
 
 pub(super) enum Reply {
-    End(Result<(), FailureReason>),
+    End(Ending),
     /// The message is on a shared channel. Confirms come in any order there, so each caller waits
     /// for its own.
-    Sent(Box<Publish>, AttemptChannel, Confirmation),
+    Sent(Box<Publish>, AttemptChannel, Confirm),
     /// The caller waits for the next attempt, so that the delay holds up nobody else.
     SendAgain(Box<Publish>),
     /// The callback for unroutable messages has panicked.
     Panic(Box<dyn Any + Send>),
-}
-
-pub(super) enum Confirmation {
-    Awaited(Confirm),
-    Arrived(Result<(), FailureReason>),
 }
 
 /// The caller's end.
@@ -42,16 +37,11 @@ pub(super) struct Mailbox {
     abandoned: Notify,
 }
 
-/// The task's end. It replies exactly once, at the latest when it is dropped.
-pub(super) struct ReplyTo {
+/// The task's end, which has the publish. It replies exactly once, at the latest when it is dropped.
+pub(super) struct Entrusted {
+    /// `None` after the reply.
+    publish: Option<Box<Publish>>,
     pub(super) mailbox: Arc<Mailbox>,
-    pub(super) progress: Progress,
-}
-
-pub(super) enum Progress {
-    Unsent,
-    MayBeAtBroker,
-    Replied,
 }
 
 impl Mailbox {
@@ -84,43 +74,63 @@ impl Mailbox {
     }
 }
 
-impl ReplyTo {
-    pub(super) fn send(mut self, reply: Reply) {
-        self.progress = Progress::Replied;
-        self.mailbox.put(reply);
+impl Entrusted {
+    pub(super) fn new(publish: Box<Publish>, mailbox: Arc<Mailbox>) -> Self {
+        Entrusted {
+            publish: Some(publish),
+            mailbox,
+        }
+    }
+
+    pub(super) fn reply(mut self, reply: impl FnOnce(Box<Publish>) -> Reply) {
+        if let Some(publish) = self.publish.take() {
+            self.mailbox.put(reply(publish));
+        }
+    }
+
+    pub(super) fn end(self, result: Result<(), FailureReason>) {
+        self.reply(|publish| Reply::End(publish.end(result)));
     }
 
     /// Gives the caller its confirm, and leaves it to the confirm to wake the caller. A second wake
     /// would be a fifth of the CPU time of a large publish to a full socket.
-    pub(super) fn hand_over(
-        self,
-        publish: Box<Publish>,
-        channel: AttemptChannel,
-        mut confirm: Confirm,
-    ) {
-        let until: Instant = publish.attempts.until;
+    pub(super) fn hand_over(self, channel: AttemptChannel, confirm: Confirm) {
         let waker: Option<Waker> = self.mailbox.contents.lock().1.take();
-        let mut cx = Context::from_waker(waker.as_ref().unwrap_or(Waker::noop()));
-        let confirmation: Confirmation = match Pin::new(&mut confirm).poll(&mut cx) {
-            Poll::Ready(outcome) => Confirmation::Arrived(FailureReason::check(&outcome)),
-            Poll::Pending => Confirmation::Awaited(confirm),
+        // After the deadline, the caller's timer has fired already.
+        let due: Option<Waker> = match Instant::now() < self.attempts.until {
+            true => waker.and_then(|waker| confirm.wake_at_outcome(waker)),
+            false => waker,
         };
-        let has_arrived: bool = matches!(confirmation, Confirmation::Arrived(_));
-        self.send(Reply::Sent(publish, channel, confirmation));
-        if let Some(waker) = waker.filter(|_| has_arrived || Instant::now() >= until) {
-            waker.wake();
-        }
+        self.reply(|publish| Reply::Sent(publish, channel, confirm));
+        due.into_iter().for_each(Waker::wake);
+    }
+}
+
+#[expect(clippy::expect_used, reason = "a reply consumes this value")]
+impl Deref for Entrusted {
+    type Target = Publish;
+
+    fn deref(&self) -> &Publish {
+        self.publish.as_ref().expect("there is no reply yet")
+    }
+}
+
+#[expect(clippy::expect_used, reason = "a reply consumes this value")]
+impl DerefMut for Entrusted {
+    fn deref_mut(&mut self) -> &mut Publish {
+        self.publish.as_mut().expect("there is no reply yet")
     }
 }
 
 /// Only the end of the client's runtime drops a publish without a reply.
-impl Drop for ReplyTo {
+impl Drop for Entrusted {
     fn drop(&mut self) {
-        let reason: FailureReason = match self.progress {
-            Progress::Unsent => FailureReason::NotSent(NotSentReason::ClientClosed),
-            Progress::MayBeAtBroker => FailureReason::abandoned(),
-            Progress::Replied => return,
-        };
-        self.mailbox.put(Reply::End(Err(reason)));
+        if let Some(publish) = self.publish.take() {
+            let reason: FailureReason = match publish.attempts.history.may_have_left_a_copy() {
+                true => FailureReason::abandoned(),
+                false => FailureReason::NotSent(NotSentReason::ClientClosed),
+            };
+            self.mailbox.put(Reply::End(publish.end(Err(reason))));
+        }
     }
 }

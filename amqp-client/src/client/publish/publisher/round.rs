@@ -11,30 +11,44 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
 
-use tokio::time::sleep_until;
+use tokio::time::{Instant, sleep_until};
 
 use super::options::{Options, OwnLane};
 use super::publish::{AttemptChannel, Placement, Publish};
 use super::queue::Entry;
-use super::reply::{Progress, Reply};
+use super::reply::Reply;
 use super::sender::{Sender, Setback};
 use crate::api::Confirm;
 use crate::client::publish::attempts::Next;
-use crate::client::publish::deadline::poll_once;
+use crate::client::publish::deadline::{before, poll_once};
 use crate::client::publish::decision::{Neighbours, has_met_refusal, is_left_in_doubt};
 use crate::client::publish::failure::{FailureReason, NotSentReason};
+use crate::outcome::Outcome;
 
 pub(super) struct Round<'s> {
     sender: &'s Sender,
     channel: &'s AttemptChannel,
     placement: Placement,
     options: Arc<Options>,
-    in_flight: VecDeque<(Entry, Confirm)>,
+    in_flight: VecDeque<Sent>,
     /// The size of the bodies in flight.
     bytes: usize,
     takes_more: bool,
     /// Whether a batch goes on after the refusal that has closed this channel.
     has_pass: bool,
+}
+
+struct Sent {
+    entry: Entry,
+    confirm: Confirm,
+    /// The size of the body.
+    size: usize,
+}
+
+/// How the wait for a confirm has ended.
+enum Waited {
+    Outcome(Outcome),
+    InVain(FailureReason),
 }
 
 impl Round<'_> {
@@ -108,24 +122,28 @@ impl Round<'_> {
 
     async fn send(&mut self, mut entry: Entry) {
         let size: usize = entry.publish.publication().message.body().len();
-        match self.send_in_window(&entry, size).await {
+        match self.send_in_window(&mut entry, size).await {
             Ok(confirm) => {
-                entry.reply.progress = Progress::MayBeAtBroker;
                 self.bytes += size;
-                self.in_flight.push_back((entry, confirm));
+                self.in_flight.push_back(Sent {
+                    entry,
+                    confirm,
+                    size,
+                });
             }
             Err(setback) => self.takes_more &= !self.sender.set_back(entry, setback),
         }
     }
 
     /// Sends a message when there is room, unless an outcome that comes first ends the round.
-    async fn send_in_window(&mut self, entry: &Entry, size: usize) -> Result<Confirm, Setback> {
+    async fn send_in_window(&mut self, entry: &mut Entry, size: usize) -> Result<Confirm, Setback> {
+        let until: Instant = entry.publish.attempts.until;
         let mut send = pin!(self.sender.send(self.channel, entry));
         // Most messages need not wait, and then no timer is set for the oldest one.
-        while let Some((_, confirm)) = self.in_flight.front_mut()
+        while let Some(Sent { confirm, .. }) = self.in_flight.front_mut()
             && let Poll::Ready(outcome) = poll_once(Pin::new(confirm)).await
         {
-            self.settle(FailureReason::check(&outcome));
+            self.settle(Waited::Outcome(outcome));
         }
         if self.takes_more
             && self.has_room(size)
@@ -139,7 +157,7 @@ impl Round<'_> {
                 biased;
                 () = self.settle_oldest() => {}
                 sent = &mut send, if has_room => return sent,
-                () = sleep_until(entry.publish.attempts.until), if !has_room => break,
+                () = sleep_until(until), if !has_room => break,
             }
         }
         Err(Setback::NotItsTurn)
@@ -156,17 +174,20 @@ impl Round<'_> {
 
     /// Waits for the outcome of the oldest message in flight, and acts on it. Is cancel safe.
     async fn settle_oldest(&mut self) {
-        let Some((entry, confirm)) = self.in_flight.front_mut() else {
+        let Some(Sent { entry, confirm, .. }) = self.in_flight.front_mut() else {
             return pending().await;
         };
-        let outcome: Result<(), FailureReason> = tokio::select! {
+        let waited: Waited = tokio::select! {
             biased;
-            outcome = entry.publish.outcome(self.channel, confirm) => outcome,
-            () = entry.reply.mailbox.abandoned() => {
-                Err(FailureReason::NotSent(NotSentReason::EarlierFailed))
+            outcome = before(entry.publish.attempts.until, Pin::new(confirm)) => match outcome {
+                Some(outcome) => Waited::Outcome(outcome),
+                None => Waited::InVain(self.channel.why_unconfirmed()),
+            },
+            () = entry.publish.mailbox.abandoned() => {
+                Waited::InVain(FailureReason::NotSent(NotSentReason::EarlierFailed))
             }
         };
-        self.settle(outcome);
+        self.settle(waited);
     }
 
     fn passes_refusal(&mut self) -> bool {
@@ -176,11 +197,20 @@ impl Round<'_> {
     }
 
     /// Acts on the outcome of the oldest message in flight.
-    fn settle(&mut self, outcome: Result<(), FailureReason>) {
-        let Some((mut entry, _)) = self.in_flight.pop_front() else {
+    fn settle(&mut self, waited: Waited) {
+        let Some(Sent {
+            mut entry,
+            confirm,
+            size,
+        }) = self.in_flight.pop_front()
+        else {
             return;
         };
-        self.bytes -= entry.publish.publication().message.body().len();
+        self.bytes -= size;
+        let outcome: Result<(), FailureReason> = match waited {
+            Waited::Outcome(outcome) => entry.publish.receive(outcome),
+            Waited::InVain(reason) => entry.publish.stop_waiting(confirm, reason),
+        };
         let neighbours = Neighbours {
             has_successor: !self.in_flight.is_empty(),
             ..Neighbours::default()
@@ -204,8 +234,25 @@ impl Round<'_> {
             }
             Err(panic) => {
                 self.sender.queue.stop_if_ordered(&entry.publish);
-                entry.reply.send(Reply::Panic(panic));
+                entry.publish.reply(|_| Reply::Panic(panic));
             }
+        }
+    }
+}
+
+/// Only the end of the client's runtime drops a round with messages in flight.
+impl Drop for Round<'_> {
+    fn drop(&mut self) {
+        for Sent {
+            mut entry, confirm, ..
+        } in self.in_flight.drain(..)
+        {
+            let outcome: Result<(), FailureReason> = entry
+                .publish
+                .stop_waiting(confirm, FailureReason::abandoned());
+            entry
+                .publish
+                .end(outcome.map_err(|_| FailureReason::abandoned()));
         }
     }
 }

@@ -38,6 +38,18 @@ impl Sender {
     /// Waits until a publish is due, and has a channel.
     pub(super) async fn open(
         &self,
+        entry: &Entry,
+        placement: Placement,
+    ) -> Result<AttemptChannel, Setback> {
+        if let Some(channel) = entry.publish.ready_channel(placement) {
+            return Ok(channel);
+        }
+        let open = pin!(self.wait_for_channel(&entry.publish, placement));
+        self.in_turn(entry, open).await
+    }
+
+    async fn wait_for_channel(
+        &self,
         publish: &Publish,
         placement: Placement,
     ) -> Result<AttemptChannel, Setback> {
@@ -65,20 +77,30 @@ impl Sender {
     pub(super) async fn send(
         &self,
         channel: &AttemptChannel,
-        entry: &Entry,
+        entry: &mut Entry,
     ) -> Result<Confirm, Setback> {
+        if self.is_in_turn(entry)
+            && let Some(confirm) = entry.span.in_scope(|| entry.publish.try_send(channel))
+        {
+            return Ok(confirm);
+        }
         let send = pin!(async { entry.publish.send(channel).await.map_err(Setback::NotSent) });
         self.in_turn(entry, send).await
     }
 
-    /// Runs `step` for as long as the publish is the first of its lane, and its caller waits.
-    pub(super) async fn in_turn<T>(
+    /// Whether the publish is the first of its lane, and its caller waits.
+    fn is_in_turn(&self, entry: &Entry) -> bool {
+        !entry.is_withdrawn() && !self.queue.has_earlier(&self.key, entry.publish.number)
+    }
+
+    /// Runs `step` for as long as the publish [is in turn](Self::is_in_turn).
+    async fn in_turn<T>(
         &self,
         entry: &Entry,
         mut step: Pin<&mut impl Future<Output = Result<T, Setback>>>,
     ) -> Result<T, Setback> {
         let mut checked = poll_fn(|cx| {
-            if entry.is_withdrawn() || self.queue.has_earlier(&self.key, entry.publish.number) {
+            if !self.is_in_turn(entry) {
                 return Poll::Ready(Err(Setback::NotItsTurn));
             }
             entry.span.in_scope(|| step.as_mut().poll(cx))
@@ -87,7 +109,7 @@ impl Sender {
             tokio::select! {
                 biased;
                 result = &mut checked => return result,
-                () = entry.reply.mailbox.abandoned() => {}
+                () = entry.publish.mailbox.abandoned() => {}
                 () = self.changed.notified() => {}
             }
         }
@@ -114,7 +136,7 @@ impl Sender {
     pub(super) fn retry(&self, entry: Entry) {
         match entry.publish.keeps_its_place() {
             true => self.put_back(entry),
-            false => entry.reply.send(Reply::SendAgain(entry.publish)),
+            false => entry.publish.reply(Reply::SendAgain),
         }
     }
 

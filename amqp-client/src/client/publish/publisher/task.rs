@@ -3,13 +3,16 @@
 //! On a shared channel, it sends a message and hands the confirm to the caller. On a channel of its
 //! own, it sends in [rounds](super::round).
 
-use std::pin::pin;
 use std::sync::Arc;
 
-use super::publish::{AttemptChannel, Placement};
+use super::publish::Placement;
 use super::queue::{Entry, LaneKey, Queue};
 use super::round::Round;
-use super::sender::{Sender, Setback};
+use super::sender::Sender;
+
+/// tokio lets a task use 128 units of its budget in a row. If each publish took one, the lane would
+/// never catch up with a program on the same thread, and no publish would get the fast path again.
+const PUBLISHES_PER_BUDGET: u64 = 8;
 
 /// Adds a publish to a lane, and starts the task of a new lane.
 pub(super) fn enqueue(queue: &Arc<Queue>, key: LaneKey, entry: Entry) {
@@ -24,28 +27,29 @@ pub(super) fn enqueue(queue: &Arc<Queue>, key: LaneKey, entry: Entry) {
 }
 
 async fn run(mut sender: Sender) {
-    while let Some(entry) = sender.queue.take_or_end(&sender.key) {
+    let mut taken: u64 = 0;
+    while let Some(mut entry) = sender.queue.take_or_end(&sender.key) {
         let placement: Placement = entry.publish.placement();
         if let Some(other) = sender.queue.other_lane(&sender.key, &entry.publish) {
             if let Some(entry) = sender.unless_expired(entry) {
                 enqueue(&sender.queue, other, entry);
             }
         } else {
-            let opened: Result<AttemptChannel, Setback> = sender
-                .in_turn(&entry, pin!(sender.open(&entry.publish, placement)))
-                .await;
-            match opened {
+            match sender.open(&entry, placement).await {
                 Ok(channel) if placement.window.is_some() => {
                     Round::run(&sender, &channel, placement, entry).await;
                 }
-                Ok(channel) => match sender.send(&channel, &entry).await {
-                    Ok(confirm) => entry.reply.hand_over(entry.publish, channel, confirm),
+                Ok(channel) => match sender.send(&channel, &mut entry).await {
+                    Ok(confirm) => entry.publish.hand_over(channel, confirm),
                     Err(setback) => _ = sender.set_back(entry, setback),
                 },
                 Err(setback) => _ = sender.set_back(entry, setback),
             }
         }
-        tokio::task::consume_budget().await;
+        taken += 1;
+        if taken.is_multiple_of(PUBLISHES_PER_BUDGET) {
+            tokio::task::consume_budget().await;
+        }
     }
     sender.has_ended = true;
 }

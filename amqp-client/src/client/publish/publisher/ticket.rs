@@ -2,21 +2,23 @@
 
 use std::future::poll_fn;
 use std::panic::resume_unwind;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use tokio::time::Instant;
 use tracing::Span;
 
 use super::Publisher;
-use super::publish::Publish;
+use super::publish::{Ending, Publish};
 use super::queue::{Entry, LaneKey};
-use super::reply::{Confirmation, Mailbox, Progress, Reply, ReplyTo};
+use super::reply::{Entrusted, Mailbox, Reply};
 use super::task::enqueue;
 use crate::client::publish::attempts::Next;
 use crate::client::publish::deadline::before;
 use crate::client::publish::decision::Neighbours;
-use crate::client::publish::failure::{FailureReason, Invalid, NotSentReason, check_names};
+use crate::client::publish::failure::{
+    FailureReason, Invalid, NotSentReason, PublishFailure, check_names,
+};
 
 /// Dropping a ticket before its reply withdraws the publish, and stops an ordered publisher.
 pub(super) struct Ticket<'p> {
@@ -35,8 +37,11 @@ impl<'p> Ticket<'p> {
         publisher: &'p Publisher,
         publish: Box<Publish>,
         invalid: Invalid,
-    ) -> Result<Self, FailureReason> {
-        check_names(invalid).inspect_err(|_| publisher.queue.stop_if_ordered(&publish))?;
+    ) -> Result<Self, Box<PublishFailure>> {
+        if let Err(reason) = check_names(invalid) {
+            publisher.queue.stop_if_ordered(&publish);
+            return Err(publish.fail(reason));
+        }
         Ok(Ticket::new(publisher, publish))
     }
 
@@ -50,17 +55,9 @@ impl<'p> Ticket<'p> {
             mailbox: Arc::default(),
             has_reply: false,
         };
-        let reply = ReplyTo {
-            mailbox: ticket.mailbox.clone(),
-            progress: match publish.attempts.history.may_have_left_a_copy() {
-                true => Progress::MayBeAtBroker,
-                false => Progress::Unsent,
-            },
-        };
         let entry = Entry {
-            publish,
+            publish: Entrusted::new(publish, ticket.mailbox.clone()),
             span: Span::current(),
-            reply,
         };
         enqueue(&publisher.queue, key, entry);
         ticket
@@ -70,30 +67,31 @@ impl<'p> Ticket<'p> {
     pub(super) async fn for_retry(
         publisher: &'p Publisher,
         publish: Box<Publish>,
-    ) -> Result<Self, FailureReason> {
-        if !publish.keeps_its_place() {
-            publish.attempts.wait().await?;
+    ) -> Result<Self, Box<PublishFailure>> {
+        if !publish.keeps_its_place()
+            && let Err(reason) = publish.attempts.wait().await
+        {
+            return Err(publish.fail(reason));
         }
         Ok(Ticket::new(publisher, publish))
     }
 
     /// Waits until the message is confirmed, the deadline passes, or another attempt would not
     /// help.
-    pub(super) async fn result(&mut self) -> Result<(), FailureReason> {
+    pub(super) async fn result(&mut self) -> Ending {
         loop {
             let publish: Box<Publish> = match self.reply().await {
                 Reply::End(result) => return result,
                 Reply::Panic(panic) => resume_unwind(panic),
                 Reply::SendAgain(publish) => publish,
-                Reply::Sent(mut publish, channel, confirmation) => {
-                    let outcome: Result<(), FailureReason> = match confirmation {
-                        Confirmation::Arrived(outcome) => outcome,
-                        Confirmation::Awaited(mut confirm) => {
-                            publish.outcome(&channel, &mut confirm).await
-                        }
-                    };
+                Reply::Sent(mut publish, channel, mut confirm) => {
+                    let outcome: Result<(), FailureReason> =
+                        match before(self.until, Pin::new(&mut confirm)).await {
+                            Some(outcome) => publish.receive(outcome),
+                            None => publish.stop_waiting(confirm, channel.why_unconfirmed()),
+                        };
                     match publish.settle_sent(&channel, outcome, Neighbours::default()) {
-                        Next::End(result) => return result,
+                        Next::End(result) => return publish.end(result),
                         Next::SendAgain => publish,
                     }
                 }
