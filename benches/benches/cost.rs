@@ -87,11 +87,14 @@ const ACKS: [(u64, Limits); 2] = [
     (100, Limits::new(1.1, 2_470.0)),
 ];
 
-/// The ways to use `Publisher`: a name, an argument of the load program, and the limit for the
-/// instructions, as a multiple of those on a channel. The count on a channel varies by 5 % from run to run.
-const PUBLISHERS: [(&str, Option<&str>, f64); 2] = [
-    ("the same through `Publisher`", None, 1.26),
-    ("the same, with metrics", Some("--metrics"), 1.42),
+/// The ways to use `Publisher`: a name, an argument of the load program, the limit for the
+/// instructions as a multiple of those on a channel, and the allocations that it may add. The count
+/// on a channel varies by 5 % from run to run.
+const PUBLISHERS: [(&str, Option<&str>, f64, f64); 4] = [
+    ("the same through `Publisher`", None, 1.26, 0.05),
+    ("the same, with metrics", Some("--metrics"), 1.42, 0.05),
+    ("the same, waiting for room", Some("--waiting"), 3.0, 3.2),
+    ("the same, ordered", Some("--ordered"), 3.0, 3.2),
 ];
 
 /// The cost of a message.
@@ -181,10 +184,10 @@ fn publisher(options: &Options, counter: CallCounter) -> Result<bool, Failure> {
         let bare = measure(&bare, options, counter)?;
         let work = "confirmed publish, standard message, a future each";
         print(work, ack_every, &bare, None);
-        for (work, argument, times) in PUBLISHERS {
+        for (work, argument, times, allocations) in PUBLISHERS {
             let mut publisher = publisher.clone();
             publisher.args.extend(argument.map(String::from));
-            let limits = Limits::new(bare.allocations + 0.05, times * bare.instructions);
+            let limits = Limits::new(bare.allocations + allocations, times * bare.instructions);
             let cost = measure(&publisher, options, counter)?;
             within_limits &= print(work, ack_every, &cost, Some(&limits));
         }

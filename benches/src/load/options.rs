@@ -58,6 +58,12 @@ pub struct Options {
     /// Install a recorder for metrics, as a service does. Only for the `Publisher` of amqp-client.
     #[arg(long)]
     pub metrics: bool,
+    /// Allow only half of the window in flight, so that each publish waits. Only for the `Publisher`.
+    #[arg(long)]
+    pub waiting: bool,
+    /// Keep the order through retries. Only for the `Publisher`.
+    #[arg(long)]
+    pub ordered: bool,
     /// Run as the body of `#[tokio::main]` does, with a `tracing` subscriber at INFO, instead of on one thread.
     #[cfg(feature = "service")]
     #[arg(long)]

@@ -5,7 +5,7 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use amqp_client::{Client, Message};
+use amqp_client::{Client, Message, Publisher};
 use futures_util::future::{MaybeDone, maybe_done};
 use metrics_exporter_prometheus::PrometheusBuilder;
 
@@ -26,7 +26,10 @@ pub async fn run(options: &Options, meter: &Meter) -> Result<(), Failure> {
     }
     let client = Client::connect(options.uri().as_str()).await?;
     let publisher = client.publisher().deadline(CONFIRM_TIMEOUT);
-    let publisher = publisher.in_flight(options.window, usize::MAX);
+    let limit: usize = options.window / if options.waiting { 2 } else { 1 };
+    let publisher = publisher
+        .in_flight(limit, usize::MAX)
+        .when(options.ordered, Publisher::ordered);
     // Opens the channel, so that what follows is published in order.
     publisher.publish("", "first", Message::new("")).await?;
     let mut messages = Messages::new(options.message, options.messages())?;
