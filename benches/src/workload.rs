@@ -186,6 +186,8 @@ pub struct Report {
     pub latency: Option<Latency>,
     /// The broker's processor time in nanoseconds, if that was measured.
     pub broker_cpu_ns: Option<u64>,
+    /// How often a thread went to sleep (voluntary context switches), if that was measured.
+    pub sleeps: Option<u64>,
 }
 
 /// How long single messages took.
@@ -254,6 +256,7 @@ mod tests {
                 p99_ns: 7,
             }),
             broker_cpu_ns: Some(8),
+            sleeps: Some(9),
         };
         assert_eq!(Report::parse(&report.to_line()), Some(report));
         assert_eq!(Report::parse("{\"acked\":1}"), None);

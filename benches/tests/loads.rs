@@ -62,7 +62,7 @@ fn every_client_has_every_message_taken() {
             let args = format!("{work} --warm-up 30 --broker-pid {}", std::process::id());
             let report = run(client, broker.address(), &args, count).unwrap();
             assert_eq!(broker.published(), count + 30, "{client} {work}");
-            assert!(report.broker_cpu_ns.is_some());
+            assert!(report.broker_cpu_ns.is_some() && report.sleeps.is_some());
             // A bare channel reads no clock where its instructions are counted.
             let is_timed = work == "in-turn" || (*client != BARE && !work.starts_with("un"));
             assert_eq!(report.latency.is_some(), is_timed, "{client} {work}");
@@ -73,7 +73,8 @@ fn every_client_has_every_message_taken() {
 #[test]
 fn a_whole_life_has_no_warm_up() {
     let broker = NullBroker::start(Config::default()).unwrap();
-    run(SOCKET, broker.address(), "confirmed --whole-life", 100).unwrap();
+    let life = run(SOCKET, broker.address(), "confirmed --whole-life", 100).unwrap();
+    assert!(life.sleeps.is_some());
     assert_eq!(broker.published(), 100);
 }
 

@@ -1,7 +1,9 @@
 //! Measures a load: resources between the warm-up and the last message, and the latency of a sample of the messages.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -149,7 +151,11 @@ impl Meter {
     fn start(&self) -> &(Snapshot, Option<u64>) {
         self.start.get_or_init(|| {
             let broker = self.broker_cpu_ns();
-            (Snapshot::take(), broker)
+            // A whole life has its own snapshot, and would pay for counting the sleeps here.
+            match self.options.whole_life {
+                true => (Snapshot::with(None), broker),
+                false => (Snapshot::take(), broker),
+            }
         })
     }
 
@@ -184,6 +190,7 @@ fn ticks(stat: &str) -> Option<u64> {
 /// The resources that the process had used at one moment.
 #[derive(Debug)]
 pub struct Snapshot {
+    sleeps: Option<Sleeps>,
     allocations: u64,
     cpu: ProcessTime,
     wall: Instant,
@@ -192,7 +199,12 @@ pub struct Snapshot {
 impl Snapshot {
     /// This moment.
     pub fn take() -> Snapshot {
+        Snapshot::with(Sleeps::read())
+    }
+
+    fn with(sleeps: Option<Sleeps>) -> Snapshot {
         Snapshot {
+            sleeps,
             allocations: allocations(),
             cpu: ProcessTime::now(),
             wall: Instant::now(),
@@ -207,8 +219,32 @@ impl Snapshot {
             cpu: self.cpu.elapsed(),
             wall: self.wall.elapsed(),
             peak_memory: peak_memory().unwrap_or_default(),
+            sleeps: self.sleeps.as_ref().and_then(Sleeps::since),
             ..Report::default()
         }
+    }
+}
+
+/// The voluntary context switches of each thread. Linux shows none of a thread that has ended.
+#[derive(Debug)]
+struct Sleeps(BTreeMap<PathBuf, u64>);
+
+impl Sleeps {
+    fn read() -> Option<Sleeps> {
+        let threads = fs::read_dir("/proc/self/task").ok()?.flatten();
+        let counts = threads.filter_map(|thread| {
+            let status: String = fs::read_to_string(thread.path().join("status")).ok()?;
+            Some((thread.path(), field(&status, "voluntary_ctxt_switches:")?))
+        });
+        Some(Sleeps(counts.collect()))
+    }
+
+    /// How many have been added since these were read.
+    fn since(&self) -> Option<u64> {
+        let added = Sleeps::read()?.0.into_iter().map(|(thread, now)| {
+            now.saturating_sub(self.0.get(&thread).copied().unwrap_or_default())
+        });
+        Some(added.sum())
     }
 }
 
@@ -221,13 +257,31 @@ fn allocations() -> u64 {
 /// The most bytes that were resident so far, as Linux says.
 fn peak_memory() -> Option<u64> {
     let text = fs::read_to_string("/proc/self/status").ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
-    let kib: u64 = line.split_whitespace().next()?.parse().ok()?;
-    Some(kib * 1024)
+    Some(field(&text, "VmHWM:")? * 1024)
+}
+
+/// The number behind `name` in a file `status` of `/proc`.
+fn field(status: &str, name: &str) -> Option<u64> {
+    let line = status.lines().find_map(|line| line.strip_prefix(name))?;
+    line.split_whitespace().next()?.parse().ok()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::thread;
+
+    use super::*;
+
+    #[test]
+    fn the_sleeps_of_other_threads_count() {
+        let start = Snapshot::take();
+        let sleeper = thread::spawn(move || {
+            (0..200).for_each(|_| thread::sleep(Duration::from_micros(200)));
+            thread::spawn(move || start.report(1)).join().unwrap()
+        });
+        assert!(sleeper.join().unwrap().sleeps.unwrap() >= 100);
+    }
+
     #[test]
     fn the_time_of_a_process_is_that_of_both_modes() {
         let stat = "7 (a) b) S 1 7 7 0 -1 4194304 90 1 2 3 400 20 5 6 20 0 1";

@@ -17,6 +17,9 @@ use crate::workload::Report;
 const HEADROOM: f64 = 1.15;
 /// A very short run says little, so one step multiplies the messages by at most this.
 const MAX_GROWTH: f64 = 50.0;
+/// A run that took less than this share of the least time says too little: its start weighs too
+/// much. The next run aims at twice this share, and only that one decides on the length of the rest.
+const TRIAL: f64 = 0.2;
 
 /// Where the load programs are.
 #[derive(Debug)]
@@ -134,6 +137,7 @@ impl Contest {
                 rate: Spread::of(times.rate.iter().copied()),
                 cpu_ns: Spread::of(times.cpu.iter().copied()),
                 broker_cpu_ns: Spread::of(times.broker_cpu.iter().copied()),
+                sleeps: Spread::of(times.sleeps.iter().copied()),
                 peak_memory: Spread::of(times.peak_memory.iter().copied()),
                 p50_ns: Spread::of(times.p50.iter().copied()),
                 p99_ns: Spread::of(times.p99.iter().copied()),
@@ -169,7 +173,9 @@ impl Contest {
                 Ok(report) if report.wall.as_secs_f64() < seconds => report.wall.as_secs_f64(),
                 round => return Ok(round),
             };
-            let growth: f64 = (HEADROOM * seconds / taken).min(MAX_GROWTH);
+            let is_trial: bool = taken < TRIAL * seconds;
+            let share: f64 = if is_trial { 2.0 * TRIAL } else { HEADROOM };
+            let growth: f64 = (share * seconds / taken).min(MAX_GROWTH);
             let needed: u64 = (entries[number].count as f64 * growth).ceil() as u64;
             let count: u64 = needed
                 .checked_next_multiple_of(self.entries[number].count)
@@ -209,6 +215,7 @@ struct Times {
     rate: Vec<f64>,
     cpu: Vec<f64>,
     broker_cpu: Vec<f64>,
+    sleeps: Vec<f64>,
     peak_memory: Vec<f64>,
     p50: Vec<f64>,
     p99: Vec<f64>,
@@ -228,6 +235,10 @@ impl Times {
             broker_cpu: reports
                 .iter()
                 .filter_map(|report| Some(report.broker_cpu_ns? as f64 / report.acked as f64))
+                .collect(),
+            sleeps: reports
+                .iter()
+                .filter_map(|report| Some(report.sleeps? as f64 / report.acked as f64))
                 .collect(),
             peak_memory: each(&|report| report.peak_memory as f64),
             p50: latencies().map(|latency| latency.p50_ns as f64).collect(),
@@ -302,6 +313,20 @@ mod tests {
             let cpu = rows[0].cpu_ns.unwrap();
             assert_eq!((cpu.min, cpu.max), (3e6, 6e6));
         }
+    }
+
+    #[test]
+    fn a_fast_start_does_not_make_all_runs_long() {
+        let (contest, context) = contest(Duration::from_secs(2), Counts::Shared);
+        let rows = contest.hold_with(&context, |entry| {
+            let wall = Duration::from_millis(entry.count + 2 * entry.count.saturating_sub(50));
+            Ok(Ok(Report {
+                acked: entry.count,
+                wall,
+                ..Report::default()
+            }))
+        });
+        assert!(rows.unwrap()[0].seconds.unwrap().max < 2.5);
     }
 
     #[test]

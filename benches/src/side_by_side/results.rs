@@ -81,6 +81,8 @@ pub struct Row {
     pub allocations: Option<f64>,
     /// System calls for each.
     pub system_calls: Option<f64>,
+    /// How often one of its threads went to sleep, for each.
+    pub sleeps: Option<Spread>,
     /// The most bytes that were resident.
     pub peak_memory: Option<Spread>,
     /// Half of the messages took at most this, in nanoseconds.

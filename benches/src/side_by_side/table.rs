@@ -48,7 +48,7 @@ pub(super) fn floors(targets: &[Target]) -> String {
 
 /// A line for each work, which compares us with the best peer.
 pub(super) fn summary(rows: &[Row]) -> String {
-    let columns: [Column<'_, &[Row]>; 9] = [
+    let columns: [Column<'_, &[Row]>; 10] = [
         ("work", |rows| Some(rows[0].work.clone())),
         ("in CPU time we are", |rows| {
             let word: &str = match Time::Cpu.lead(rows) {
@@ -82,6 +82,11 @@ pub(super) fn summary(rows: &[Row]) -> String {
                 None => ratio,
             })
         }),
+        ("sleeps for 1,000, ours / best peer", |rows| {
+            let lead: Lead<'_> = Time::Cpu.lead(rows)?;
+            let ours: String = median(lead.ours.sleeps, 1e3)?;
+            Some(format!("{ours} / {}", median(lead.peer.sleeps, 1e3)?))
+        }),
         ("peak MB, ours / best peer", |rows| {
             let lead: Lead<'_> = Time::Cpu.lead(rows)?;
             let ours: String = median(lead.ours.peak_memory, 1e-6)?;
@@ -98,7 +103,7 @@ pub(super) fn summary(rows: &[Row]) -> String {
 }
 
 /// The columns of [`details`], each with its meaning.
-const DETAILS: [(Column<'static, Row>, &str); 14] = [
+const DETAILS: [(Column<'static, Row>, &str); 15] = [
     (("by", |row| Some(row.client.clone())), "who does the work"),
     (
         ("count", |row| Some(grouped(row.count))),
@@ -119,6 +124,10 @@ const DETAILS: [(Column<'static, Row>, &str); 14] = [
     (
         ("CPU, in ours", |row| spread(row.cpu_ratio, 1.0)),
         "that time divided by ours in the same round; above 1, ours is cheaper",
+    ),
+    (
+        ("sleeps for 1,000", |row| spread(row.sleeps, 1e3)),
+        "how often a thread of the program went to sleep, for 1,000 ITEMs",
     ),
     (
         ("broker's CPU µs", |row| spread(row.broker_cpu_ns, 1e-3)),

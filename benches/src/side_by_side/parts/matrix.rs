@@ -12,6 +12,7 @@ use crate::side_by_side::{Context, Part, lead, plot, table};
 use crate::workload::Report;
 
 const SMALL: usize = 256;
+const MEDIUM: usize = 2 << 10;
 const LARGE: usize = 64 << 10;
 /// The messages that a short-lived process publishes.
 const MESSAGES_IN_LIFE: u64 = 100;
@@ -35,6 +36,8 @@ type Line = (Option<QueueType>, usize, Program, u64);
 const TARGETS: &[Line] = &[
     (CLASSIC, SMALL, AT_ONCE, 2_000),
     (CLASSIC, SMALL, SUBSCRIPTION, 2_000),
+    (CLASSIC, MEDIUM, AT_ONCE, 2_000),
+    (CLASSIC, MEDIUM, SUBSCRIPTION, 2_000),
     (CLASSIC, LARGE, AT_ONCE, 1_000),
     (CLASSIC, LARGE, SUBSCRIPTION, 200),
     (CLASSIC, SMALL, SHORT_LIFE, 0),
@@ -52,7 +55,7 @@ const TLS: &[Line] = &[
     (NULL, SMALL, SUBSCRIPTION, 5_000),
 ];
 
-/// bunny-rs is built without TLS, and CloudAMQP's client takes no private certificate authority.
+/// bunny-rs has another crypto provider, and CloudAMQP's client takes no private certificate authority.
 const PEERS_WITH_TLS: [Client; 2] = [AMQPRS, LAPIN];
 
 #[derive(Debug, Clone, Copy)]
@@ -108,6 +111,8 @@ fn page(part: Part, rounds: usize, rows: &[Row]) -> Vec<String> {
          explains, and otherwise *level*. That takes {wins} (a one-sided sign test at 5 %).\n\
          - Every publish has a newly allocated body, and is confirmed. A `Subscription` consumes \
          in one task, and acks each delivery.\n\
+         - *Sleeps* are counted for 1,000 messages. Each time that a thread sleeps and is woken \
+         costs CPU time, on some machines more than a message does.\n\
          - The *blocking socket* in the tables below is not a client. It sends the same frames \
          with the least work, to show what the kernel and the broker allow."
     );
@@ -139,9 +144,9 @@ impl Cell {
         let broker = self.queue.map_or("null broker".into(), |queue| {
             format!("RabbitMQ 4.3, {} queue", queue.as_str())
         });
-        let size: &str = match self.size {
-            SMALL => "256 B",
-            _ => "64 KiB",
+        let size: String = match self.size {
+            bytes @ ..1024 => format!("{bytes} B"),
+            bytes => format!("{} KiB", bytes >> 10),
         };
         let tls = if self.tls { ", TLS" } else { "" };
         format!("{broker}, {size}{tls}: {}", self.program.2)
@@ -234,6 +239,7 @@ fn run_lives(entry: &Entry) -> Result<Round, Failure> {
         sum.acked += report.acked;
         sum.cpu += report.cpu;
         sum.wall += report.wall;
+        sum.sleeps = report.sleeps.map(|sleeps| sleeps + sum.sleeps.unwrap_or(0));
         sum.peak_memory = sum.peak_memory.max(report.peak_memory);
     }
     Ok(Ok(sum))
