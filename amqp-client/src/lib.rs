@@ -128,6 +128,8 @@ struct Readme;
 )]
 mod api;
 pub mod auth;
+#[cfg(feature = "tokio")]
+mod boxed;
 #[cfg(feature = "client")]
 #[allow(
     clippy::arithmetic_side_effects,

@@ -5,6 +5,7 @@
 
 use std::fs;
 
+mod futures;
 mod right;
 
 #[test]

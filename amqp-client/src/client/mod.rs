@@ -133,6 +133,7 @@ pub use worker::Worker;
 pub use worker::failure::HandlerError;
 
 use crate::api::{Connection, Consume};
+use crate::boxed::{Boxed, SyncBoxed};
 use crate::error::Error;
 use options::Link;
 use parts::Parts;
@@ -173,13 +174,19 @@ impl Client {
         Error: From<O::Error>,
     {
         let options = options.try_into()?;
-        let link = recovery::connect_first(&options).await?;
-        let client = Client::run(options, Some(link));
-        let session = client.parts.connections.session.borrow().clone();
-        if let Some(session) = session {
-            client.parts.connections.wait_for_second(&session).await;
-        }
-        Ok(client)
+        Client::connect_first(options).await
+    }
+
+    fn connect_first(options: ClientOptions) -> Boxed<'static, Result<Client, Error>> {
+        Box::pin(async move {
+            let link = recovery::connect_first(&options).await?;
+            let client = Client::run(options, Some(link));
+            let session = client.parts.connections.session.borrow().clone();
+            if let Some(session) = session {
+                client.parts.connections.wait_for_second(&session).await;
+            }
+            Ok(client)
+        })
     }
 
     /// Returns a client immediately, and connects in the background without a time limit. Use this function in a
@@ -493,89 +500,63 @@ impl Client {
     /// publishers can still be used. If the future is dropped later, the client closes in the background. Call `close`
     /// again to wait until closing is complete.
     pub async fn close(&self) -> Result<(), Error> {
-        let (connections, consume) = (&self.parts.connections, &self.parts.consume);
-        let subscriptions = &consume.subscriptions;
-        // Subscriptions and calls resume before the client is ready.
-        let is_in_use = connections.state.borrow().is_ready()
-            || subscriptions.all().iter().any(|it| it.has_consumer());
-        let session = connections.session.borrow().clone();
-        let session = session.filter(|session| is_in_use || session.main.was_used());
-        let connection = session.map(|it| it.main.connection.clone());
-        connections.consuming.replace(false);
-        for feed in subscriptions.all() {
-            feed.stop();
-        }
-        let settled = async {
-            if let Some(connection) = &connection {
-                tokio::select! {
-                    biased;
-                    () = consume.open_consumers.closed() => {}
-                    // Deliveries cannot be settled without a connection, so the wait ends. The broker redelivers the
-                    // messages.
-                    _ = connection.closed() => {}
-                }
+        self.settle_and_close().await
+    }
+
+    fn settle_and_close(&self) -> SyncBoxed<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let (connections, consume) = (&self.parts.connections, &self.parts.consume);
+            let subscriptions = &consume.subscriptions;
+            // Subscriptions and calls resume before the client is ready.
+            let is_in_use = connections.state.borrow().is_ready()
+                || subscriptions.all().iter().any(|it| it.has_consumer());
+            let session = connections.session.borrow().clone();
+            let session = session.filter(|session| is_in_use || session.main.was_used());
+            let connection = session.map(|it| it.main.connection.clone());
+            connections.consuming.replace(false);
+            for feed in subscriptions.all() {
+                feed.stop();
             }
-        };
-        // A timeout is not an error, because the broker redelivers the unsettled messages.
-        let _ = timeout(connections.options.close_deadline(), settled).await;
-        // Stores the connections, so that other calls of `close` also wait until they have closed.
-        let mut closing = connections.closing.lock().await;
-        let [main, second, spare] = connections.close();
-        let main = main.or(connection
-            .filter(Connection::is_open)
-            .filter(|_| closing.is_empty()));
-        closing.extend(main.into_iter().chain(second));
-        // Its consumers have ended, and a queue that does not answer would hold up its close.
-        if let Some(spare) = spare {
-            connections
-                .runtime
-                .spawn(async move { spare.close().await });
-        }
-        let close = async |index: usize| match closing.get(index) {
-            Some(connection) => connection.close().await,
-            None => Ok(()),
-        };
-        let (main, second) = tokio::join!(close(0), close(1));
-        // Reading the metrics also reports their final values to the `metrics` crate.
-        self.metrics();
-        connections.check_runtime().and(main).and(second)
+            let settled = async {
+                if let Some(connection) = &connection {
+                    tokio::select! {
+                        biased;
+                        () = consume.open_consumers.closed() => {}
+                        // Deliveries cannot be settled without a connection, so the wait ends. The broker redelivers the
+                        // messages.
+                        _ = connection.closed() => {}
+                    }
+                }
+            };
+            // A timeout is not an error, because the broker redelivers the unsettled messages.
+            let _ = timeout(connections.options.close_deadline(), settled).await;
+            // Stores the connections, so that other calls of `close` also wait until they have closed.
+            let mut closing = connections.closing.lock().await;
+            let [main, second, spare] = connections.close();
+            let main = main.or(connection
+                .filter(Connection::is_open)
+                .filter(|_| closing.is_empty()));
+            closing.extend(main.into_iter().chain(second));
+            // Its consumers have ended, and a queue that does not answer would hold up its close.
+            if let Some(spare) = spare {
+                connections
+                    .runtime
+                    .spawn(async move { spare.close().await });
+            }
+            let close = async |index: usize| match closing.get(index) {
+                Some(connection) => connection.close().await,
+                None => Ok(()),
+            };
+            let (main, second) = tokio::join!(close(0), close(1));
+            // Reading the metrics also reports their final values to the `metrics` crate.
+            self.metrics();
+            connections.check_runtime().and(main).and(second)
+        })
     }
 }
 
 impl std::fmt::Debug for Client {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.parts.connections.fmt(f)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Checks that the futures are `Send`, so that they can be awaited in a spawned task.
-    #[expect(dead_code, reason = "that it compiles is the test")]
-    fn futures_are_send(
-        client: &'static Client,
-        mut subscription: Subscription,
-        delivery: TxDelivery,
-    ) {
-        fn is_send(_: impl Send) {}
-        is_send(Client::connect("amqp://localhost"));
-        is_send(client.declare(Topology::new()));
-        is_send(client.delete(Topology::new()));
-        is_send(client.consume(Consume::new("queue")));
-        is_send(
-            client
-                .publisher()
-                .publish("", "queue", crate::Message::new("")),
-        );
-        is_send(client.requester().request("queue", crate::Message::new("")));
-        is_send(client.consume_tx(Consume::new("queue")));
-        is_send(delivery.commit(Verdict::Ack));
-        is_send(client.get("queue"));
-        is_send(client.flush());
-        is_send(client.close());
-        is_send(subscription.next());
-        is_send(subscription.next_item());
     }
 }

@@ -18,6 +18,7 @@ use super::prefetch::PrefetchEvent;
 use super::reader::{Item, Reader};
 use super::state::ConsumeState;
 use crate::api::{Canceller, Consume};
+use crate::boxed::SyncBoxed;
 use crate::client::session::connections::Handle;
 use crate::error::{Error, OneLine};
 
@@ -74,26 +75,28 @@ impl Subscription {
         Subscription::start_with(handle, client, consume, Acks::Plain).await
     }
 
-    pub(super) async fn start_with(
+    pub(super) fn start_with(
         handle: Arc<Handle>,
         client: Arc<ConsumeState>,
         consume: Consume,
         acks: Acks,
-    ) -> Result<Self, Error> {
-        let consume = match consume.method.consumer_tag.is_empty() {
-            // The client chooses the tag, so that later consumers of this subscription can use the same tag.
-            true => consume.tag(client.ids.next()),
-            false => consume,
-        };
-        // Registers the subscription first. Otherwise, dropping another subscription to the same auto-delete queue
-        // could remove the queue from the topology that the client restores.
-        let feed = client.subscriptions.add(consume, acks);
-        let subscription = Subscription {
-            _handle: handle,
-            reader: Reader { client, feed },
-        };
-        owner::start(&subscription.reader.client, &subscription.reader.feed).await?;
-        Ok(subscription)
+    ) -> SyncBoxed<'static, Result<Self, Error>> {
+        Box::pin(async move {
+            let consume = match consume.method.consumer_tag.is_empty() {
+                // The client chooses the tag, so that later consumers of this subscription can use the same tag.
+                true => consume.tag(client.ids.next()),
+                false => consume,
+            };
+            // Registers the subscription first. Otherwise, dropping another subscription to the same auto-delete queue
+            // could remove the queue from the topology that the client restores.
+            let feed = client.subscriptions.add(consume, acks);
+            let subscription = Subscription {
+                _handle: handle,
+                reader: Reader { client, feed },
+            };
+            owner::start(&subscription.reader.client, &subscription.reader.feed).await?;
+            Ok(subscription)
+        })
     }
 
     /// The consumer tag.
@@ -185,24 +188,31 @@ impl Subscription {
         self,
         settling: impl Future<Output = ()>,
     ) -> Result<(), Error> {
-        let Reader { client, feed } = &self.reader;
-        feed.stop();
+        self.reader.feed.stop();
         settling.await;
-        let finished = feed.wait_for(|life| matches!(life.phase(), SubscriptionPhase::Ended(_)));
-        let deadline: Duration = client.options.close_deadline();
-        if timeout(deadline, finished).await.is_err() {
-            // The consumer ends in the background.
-            feed.change(|life| life.is_overdue = true);
-            tracing::warn!(
-                queue = %OneLine(feed.queue()),
-                "the consumer has not ended in time, so acked messages may be redelivered"
-            );
-        }
-        match feed.take_error() {
-            // The application never saw this `Arc`, so `try_unwrap` is expected to succeed.
-            Some(error) => Err(Arc::try_unwrap(error).unwrap_or_else(Error::other)),
-            None => client.connections.check_runtime(),
-        }
+        self.wait_for_end().await
+    }
+
+    fn wait_for_end(&self) -> SyncBoxed<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let Reader { client, feed } = &self.reader;
+            let finished =
+                feed.wait_for(|life| matches!(life.phase(), SubscriptionPhase::Ended(_)));
+            let deadline: Duration = client.options.close_deadline();
+            if timeout(deadline, finished).await.is_err() {
+                // The consumer ends in the background.
+                feed.change(|life| life.is_overdue = true);
+                tracing::warn!(
+                    queue = %OneLine(feed.queue()),
+                    "the consumer has not ended in time, so acked messages may be redelivered"
+                );
+            }
+            match feed.take_error() {
+                // The application never saw this `Arc`, so `try_unwrap` is expected to succeed.
+                Some(error) => Err(Arc::try_unwrap(error).unwrap_or_else(Error::other)),
+                None => client.connections.check_runtime(),
+            }
+        })
     }
 
     /// Ends the subscription with an error.

@@ -22,6 +22,7 @@ use super::record::Node;
 use super::stream_route::StreamRoute;
 use super::undeclared::{TopologyError, unnamed_queue_error};
 use crate::api::Channel;
+use crate::boxed::SyncBoxed;
 use crate::client::event::ClientEvent;
 use crate::client::metrics::recorder::Recorder;
 use crate::client::session::connections::Connections;
@@ -189,15 +190,17 @@ impl Writer {
         first.map_or(Ok(()), |(_, error)| Err(error))
     }
 
-    async fn call(&self, action: Action, topology: Topology) -> Report {
-        tokio::select! {
-            biased;
-            () = self.connections.closed() => Err(self.connections.why_closed()),
-            report = self.change(action, topology) => report.map_err(|error| match error.operation() {
-                Some(Operation::Connect) => self.connections.no_connection(),
-                _ => error,
-            }),
-        }
+    fn call(&self, action: Action, topology: Topology) -> SyncBoxed<'_, Report> {
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = self.connections.closed() => Err(self.connections.why_closed()),
+                report = self.change(action, topology) => report.map_err(|error| match error.operation() {
+                    Some(Operation::Connect) => self.connections.no_connection(),
+                    _ => error,
+                }),
+            }
+        })
     }
 
     /// Adds a call to the plan, and waits for its end. The call goes on if the future is dropped.

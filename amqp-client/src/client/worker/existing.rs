@@ -7,6 +7,7 @@ use amqp_codec::{MethodId, ShortStr};
 use tokio::time::sleep;
 
 use crate::api::Consume;
+use crate::boxed::SyncBoxed;
 use crate::client::backoff::Backoff;
 use crate::client::broker_errors::{ErrorClass, is_refusal};
 use crate::client::consume::state::ConsumeState;
@@ -33,28 +34,34 @@ pub(in crate::client) enum Presence {
 }
 
 /// Declares a queue. If the user may not, or the queue has other arguments, finds out whether it exists.
-pub(in crate::client) async fn declare(
+pub(in crate::client) fn declare(
     client: &ConsumeState,
     queue: QueueDeclare,
     role: Role,
-) -> Result<Presence, TopologyError> {
-    let refusal = match client
-        .topology
-        .declare(Topology::new().queue_for(role, queue.clone()))
-        .await
-    {
-        Ok(()) => return Ok(Presence::Declared),
-        Err(TopologyError::Parts(mut parts)) => match parts.pop_if(|it| is_refusal(&it.error)) {
-            Some(refusal) => refusal,
-            None => return Err(TopologyError::Parts(parts)),
-        },
-        Err(error) => return Err(error),
-    };
-    match check(client, queue).await {
-        Ok(()) => Ok(Presence::Foreign(refusal)),
-        Err(error) if ErrorClass::of(&error) == ErrorClass::Gone => Ok(Presence::Missing(refusal)),
-        Err(error) => Err(TopologyError::Connection(error)),
-    }
+) -> SyncBoxed<'_, Result<Presence, TopologyError>> {
+    Box::pin(async move {
+        let refusal = match client
+            .topology
+            .declare(Topology::new().queue_for(role, queue.clone()))
+            .await
+        {
+            Ok(()) => return Ok(Presence::Declared),
+            Err(TopologyError::Parts(mut parts)) => {
+                match parts.pop_if(|it| is_refusal(&it.error)) {
+                    Some(refusal) => refusal,
+                    None => return Err(TopologyError::Parts(parts)),
+                }
+            }
+            Err(error) => return Err(error),
+        };
+        match check(client, queue).await {
+            Ok(()) => Ok(Presence::Foreign(refusal)),
+            Err(error) if ErrorClass::of(&error) == ErrorClass::Gone => {
+                Ok(Presence::Missing(refusal))
+            }
+            Err(error) => Err(TopologyError::Connection(error)),
+        }
+    })
 }
 
 /// Like [`declare`], but tries again for as long as the queue or the broker is unavailable.

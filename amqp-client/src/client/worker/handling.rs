@@ -70,7 +70,7 @@ pub(in crate::client) async fn each<F>(
     client: &WorkerState,
     consume: Consume,
     tasks: (u16, Door),
-    handle: impl FnMut(Delivery) -> F + Send + 'static,
+    mut handle: impl FnMut(Delivery) -> F + Send + 'static,
     stop: impl Future<Output = ()>,
 ) -> Result<(), Error>
 where
@@ -79,11 +79,10 @@ where
     let subscription =
         Subscription::start(client.handle.clone(), client.consume.clone(), consume).await?;
     let (watcher, (stopping, stopped)) = (Stop::new(), oneshot::channel());
-    // The caller may be outside of the runtime's threads, as the body of `main` is. From there, each delivery and each
-    // new task would wake another thread.
-    let mut dispatcher: JoinSet<JoinSet<()>> = JoinSet::new();
     let stops = (watcher.clone(), stopped);
-    dispatcher.spawn(dispatch(subscription.reader(), stops, tasks, handle).in_current_span());
+    let spawn = move |running: &mut JoinSet<()>, delivery| _ = running.spawn(handle(delivery));
+    let mut dispatcher: JoinSet<JoinSet<()>> =
+        spawn_dispatcher(subscription.reader(), stops, tasks, Box::new(spawn));
     let stop = async {
         tokio::select! {
             biased;
@@ -109,16 +108,29 @@ where
     subscription.stop(handlers).await
 }
 
+/// Spawns the task of a delivery. Its box keeps the dispatcher from being generic: see `boxed`.
+type Spawn = Box<dyn FnMut(&mut JoinSet<()>, Delivery) + Send>;
+
+fn spawn_dispatcher(
+    reader: Reader,
+    stops: (Arc<Stop>, oneshot::Receiver<()>),
+    tasks: (u16, Door),
+    spawn: Spawn,
+) -> JoinSet<JoinSet<()>> {
+    // The caller may be outside of the runtime's threads, as the body of `main` is. From there, each delivery and each
+    // new task would wake another thread.
+    let mut dispatcher: JoinSet<JoinSet<()>> = JoinSet::new();
+    dispatcher.spawn(dispatch(reader, stops, tasks, spawn).in_current_span());
+    dispatcher
+}
+
 /// Spawns the tasks until the stop, or until the subscription ends. Returns those that still run.
-async fn dispatch<F>(
+async fn dispatch(
     reader: Reader,
     (stop, mut stopped): (Arc<Stop>, oneshot::Receiver<()>),
     (tasks, mut door): (u16, Door),
-    mut handle: impl FnMut(Delivery) -> F,
-) -> JoinSet<()>
-where
-    F: Future<Output = ()> + Send + 'static,
-{
+    mut spawn: Spawn,
+) -> JoinSet<()> {
     let mut running = JoinSet::new();
     loop {
         while running.try_join_next().is_some() {}
@@ -132,7 +144,7 @@ where
             // The prefetch alone does not limit the number of tasks, because old tasks may still be running when
             // the broker delivers more messages after a reconnect.
             delivery = stop.unless_stopped(|cx| reader.poll_next(cx)), if has_room => match delivery {
-                Some(delivery) => _ = running.spawn(handle(delivery)),
+                Some(delivery) => spawn(&mut running, delivery),
                 None => return running,
             },
         }

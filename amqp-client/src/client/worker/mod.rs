@@ -35,11 +35,12 @@ use self::retry_queues::{Places, Schedule};
 use self::room::Room;
 use self::setup::Setup;
 use self::state::WorkerState;
-use self::waiting_room::WaitingRoom;
+use self::waiting_room::{Door, WaitingRoom};
 use super::consume::delivery::Delivery;
 use super::consume::state::ConsumeState;
 use super::session::pool::Pool;
 use crate::api::Consume;
+use crate::boxed::Boxed;
 use crate::declare::QueueDeclare;
 use crate::error::{Error, OneLine};
 use crate::proto::Behaviour;
@@ -241,55 +242,16 @@ impl Worker {
         F: Future<Output = Result<(), E>> + Send + 'static,
         E: Display + Send + 'static,
     {
-        let Worker {
+        let Prepared {
             client,
-            handling,
-            schedule,
-            dead_letters,
-            parks_in_quorum,
-            key_of,
-        } = self;
-        let consume = handling.consume()?;
-        let schedule = schedule.unwrap_or_else(|| Schedule {
-            retries: if dead_letters { 0 } else { 5 },
-            delays: vec![DEFAULT_RETRY_DELAY],
-        });
-        let behaviour = |pool: Arc<Pool>| async move { Ok::<_, Error>(pool.connection.broker()) };
-        let reading = (MethodId::BASIC_CONSUME, consume.method.queue.clone());
-        let broker: Behaviour = client.consume.read_queue(&reading, behaviour).await?;
-        if dead_letters && !broker.dead_letters {
-            let queue = OneLine(&consume.method.queue);
-            tracing::warn!(%queue, "the worker parks its failures, because the broker is not known to dead-letter them: see ConnectOptions::broker");
-        }
-        let places = match dead_letters && broker.dead_letters {
-            true => None,
-            false => {
-                check_queue(&client.consume, &handling.queue, &consume).await?;
-                Some(Places::new(
-                    &handling.queue,
-                    parks_in_quorum && broker.keeps_dead_letters,
-                ))
-            }
-        };
-        let drops_head: bool = Room::of(client.consume.topology.facts(&reading.1)).is_some();
-        // A retry that keeps its place in an order also keeps its handler.
-        let (waiting_room, door) =
-            (!broker.keeps_dead_letters && !dead_letters && key_of.is_none())
-                .then(|| WaitingRoom::new(broker, consume.prefetch))
-                .unzip();
-        let (stopped, running) = mpsc::channel(1);
-        let failures = Arc::new(Failures {
-            client: client.clone(),
-            publisher: client.publisher.clone().on_second_connection(),
-            detour: (broker.keeps_dead_letters && !drops_head)
-                .then(|| Detour::new(&handling.queue)),
-            queue: handling.queue,
-            schedule,
-            places,
-            waiting_room,
-            stopped,
-        });
-        let mut setup: Setup = Setup::begin(failures.clone(), consume.clone(), broker).await?;
+            consume,
+            time_limit,
+            tasks,
+            mut turns,
+            running,
+            failures,
+            mut setup,
+        } = self.prepare().await?;
         let stop = async {
             tokio::select! {
                 biased;
@@ -298,11 +260,6 @@ impl Worker {
             }
             drop(running);
         };
-        let tasks = match key_of {
-            Some(_) => handling.concurrency.max(consume.prefetch),
-            None => handling.concurrency,
-        };
-        let mut turns = key_of.map(|key_of| Turns::new(key_of, handling.concurrency));
         let handle = Arc::new(handle);
         let handle = move |mut delivery: Delivery| {
             delivery.keep_if_from_stream();
@@ -318,8 +275,7 @@ impl Worker {
             async move {
                 // A closure, and a box for the rarer case: the task holds the future of `process` once, and stays small.
                 let work = || {
-                    process(&delivery, retried, &*handle, &failures, handling.time_limit)
-                        .instrument(span)
+                    process(&delivery, retried, &*handle, &failures, time_limit).instrument(span)
                 };
                 match turn {
                     Some(turn) => {
@@ -329,16 +285,92 @@ impl Worker {
                 }
             }
         };
-        handling::each(
-            &client,
-            consume,
-            (tasks, door.unwrap_or_default()),
-            handle,
-            stop,
-        )
-        .await?;
+        handling::each(&client, consume, tasks, handle, stop).await?;
         setup.finish().await
     }
+
+    fn prepare(self) -> Boxed<'static, Result<Prepared, Error>> {
+        Box::pin(async move {
+            let Worker {
+                client,
+                handling,
+                schedule,
+                dead_letters,
+                parks_in_quorum,
+                key_of,
+            } = self;
+            let consume = handling.consume()?;
+            let schedule = schedule.unwrap_or_else(|| Schedule {
+                retries: if dead_letters { 0 } else { 5 },
+                delays: vec![DEFAULT_RETRY_DELAY],
+            });
+            let behaviour =
+                |pool: Arc<Pool>| async move { Ok::<_, Error>(pool.connection.broker()) };
+            let reading = (MethodId::BASIC_CONSUME, consume.method.queue.clone());
+            let broker: Behaviour = client.consume.read_queue(&reading, behaviour).await?;
+            if dead_letters && !broker.dead_letters {
+                let queue = OneLine(&consume.method.queue);
+                tracing::warn!(%queue, "the worker parks its failures, because the broker is not known to dead-letter them: see ConnectOptions::broker");
+            }
+            let places = match dead_letters && broker.dead_letters {
+                true => None,
+                false => {
+                    check_queue(&client.consume, &handling.queue, &consume).await?;
+                    Some(Places::new(
+                        &handling.queue,
+                        parks_in_quorum && broker.keeps_dead_letters,
+                    ))
+                }
+            };
+            let drops_head: bool = Room::of(client.consume.topology.facts(&reading.1)).is_some();
+            // A retry that keeps its place in an order also keeps its handler.
+            let (waiting_room, door) =
+                (!broker.keeps_dead_letters && !dead_letters && key_of.is_none())
+                    .then(|| WaitingRoom::new(broker, consume.prefetch))
+                    .unzip();
+            let (stopped, running) = mpsc::channel(1);
+            let failures = Arc::new(Failures {
+                client: client.clone(),
+                publisher: client.publisher.clone().on_second_connection(),
+                detour: (broker.keeps_dead_letters && !drops_head)
+                    .then(|| Detour::new(&handling.queue)),
+                queue: handling.queue,
+                schedule,
+                places,
+                waiting_room,
+                stopped,
+            });
+            let setup: Setup = Setup::begin(failures.clone(), consume.clone(), broker).await?;
+            let tasks = match key_of {
+                Some(_) => handling.concurrency.max(consume.prefetch),
+                None => handling.concurrency,
+            };
+            let turns = key_of.map(|key_of| Turns::new(key_of, handling.concurrency));
+            Ok(Prepared {
+                client,
+                consume,
+                time_limit: handling.time_limit,
+                tasks: (tasks, door.unwrap_or_default()),
+                turns,
+                running,
+                failures,
+                setup,
+            })
+        })
+    }
+}
+
+/// A worker that is ready to consume.
+struct Prepared {
+    client: WorkerState,
+    consume: Consume,
+    time_limit: Option<Duration>,
+    tasks: (u16, Door),
+    turns: Option<Turns>,
+    /// Dropping it tells `failures` that the worker stops.
+    running: mpsc::Receiver<()>,
+    failures: Arc<Failures>,
+    setup: Setup,
 }
 
 /// Fails unless `queue` can have queues for its failed messages.
@@ -363,7 +395,7 @@ async fn process<H, F, E>(
     F: Future<Output = Result<(), E>> + Send + 'static,
     E: Display + Send + 'static,
 {
-    if retried > 0 && Box::pin(failures.parks_unhandled(delivery, retried)).await {
+    if retried > 0 && failures.parks_unhandled(delivery, retried).await {
         delivery.ack();
         return;
     }
@@ -372,8 +404,7 @@ async fn process<H, F, E>(
         let Err(failed) = handling::run(handle, delivery, time_limit).await else {
             break;
         };
-        // Boxed, so that the task of a message that succeeds is small.
-        if !Box::pin(failures.retries_in_worker(delivery, &failed, retried)).await {
+        if !failures.retries_in_worker(delivery, &failed, retried).await {
             break;
         }
         retried += 1;

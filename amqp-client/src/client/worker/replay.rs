@@ -10,6 +10,7 @@ use super::retries::{ERROR, HEADERS_DROPPED, RETRIES, copy};
 use super::room::Room;
 use super::{existing, retry_queues, route};
 use crate::api::{self, Channel, Consume};
+use crate::boxed::Boxed;
 use crate::client::consume::state::ConsumeState;
 use crate::client::consume::stream::IsStream;
 use crate::client::publish::failure::PublishFailure;
@@ -33,44 +34,46 @@ const TO_A_STREAM: &str =
 
 const DELIVERY_COUNT: &str = "x-delivery-count";
 
-pub(in crate::client) async fn replay_parked(
-    shared: &ConsumeState,
+pub(in crate::client) fn replay_parked<'a>(
+    shared: &'a ConsumeState,
     publisher: Publisher,
-    queue: &str,
-) -> Result<u64, Error> {
-    let consume = Consume::new(queue);
-    // A message that is taken and put back can count against a delivery limit.
-    existing::check(shared, QueueDeclare::new(queue)).await?;
-    let is_stream: IsStream = existing::is_stream(shared, queue).await?;
-    if is_stream == IsStream::Yes {
-        return Err(Error::other(TO_A_STREAM));
-    }
-    shared
-        .connections
-        .on_connection(Route::SecondConnection, check_write_right)
-        .await?;
-    let replay = &Replay {
-        publisher: publisher.on_second_connection(),
-        queue,
-        parked_queue: retry_queues::parked_name(queue),
-        may_be_stream: is_stream == IsStream::Unknown,
-        progress: Mutex::default(),
-    };
-    let parked = &QueueDeclare::new(&replay.parked_queue).passive();
-    let reading = (MethodId::BASIC_GET, parked.method()?.queue.clone());
-    let facts = shared.topology.facts(&consume.method()?.queue);
-    let attempt = |pool: Arc<Pool>| async move {
-        let channel = pool.channel().await?;
-        if !pool.connection.broker().counts_in_get {
-            let count: u32 = channel.queue_declare(parked.clone()).await?.message_count;
-            replay.progress.lock().total.get_or_insert(count.into());
+    queue: &'a str,
+) -> Boxed<'a, Result<u64, Error>> {
+    Box::pin(async move {
+        let consume = Consume::new(queue);
+        // A message that is taken and put back can count against a delivery limit.
+        existing::check(shared, QueueDeclare::new(queue)).await?;
+        let is_stream: IsStream = existing::is_stream(shared, queue).await?;
+        if is_stream == IsStream::Yes {
+            return Err(Error::other(TO_A_STREAM));
         }
-        let moved = replay.run(&channel, Room::of(facts)).await;
-        // The close makes the last ack take effect.
-        moved.and(channel.close().await)
-    };
-    shared.read_queue(&reading, attempt).await?;
-    Ok(replay.progress.lock().moved)
+        shared
+            .connections
+            .on_connection(Route::SecondConnection, check_write_right)
+            .await?;
+        let replay = &Replay {
+            publisher: publisher.on_second_connection(),
+            queue,
+            parked_queue: retry_queues::parked_name(queue),
+            may_be_stream: is_stream == IsStream::Unknown,
+            progress: Mutex::default(),
+        };
+        let parked = &QueueDeclare::new(&replay.parked_queue).passive();
+        let reading = (MethodId::BASIC_GET, parked.method()?.queue.clone());
+        let facts = shared.topology.facts(&consume.method()?.queue);
+        let attempt = |pool: Arc<Pool>| async move {
+            let channel = pool.channel().await?;
+            if !pool.connection.broker().counts_in_get {
+                let count: u32 = channel.queue_declare(parked.clone()).await?.message_count;
+                replay.progress.lock().total.get_or_insert(count.into());
+            }
+            let moved = replay.run(&channel, Room::of(facts)).await;
+            // The close makes the last ack take effect.
+            moved.and(channel.close().await)
+        };
+        shared.read_queue(&reading, attempt).await?;
+        Ok(replay.progress.lock().moved)
+    })
 }
 
 /// RabbitMQ checks the right when a message arrives, and routes it only at the commit.

@@ -15,6 +15,7 @@ use super::retry_queues::{Place, Places, RetryQueues, Schedule};
 use super::route;
 use super::state::WorkerState;
 use super::waiting_room::WaitingRoom;
+use crate::boxed::Boxed;
 use crate::client::backoff::Backoff;
 use crate::client::consume::delivery::Delivery;
 use crate::client::publish::failure::{FailureReason, PublishFailure, Published};
@@ -73,55 +74,63 @@ impl Failures {
     }
 
     /// Parks a message that has come back from the detour. Returns `false` for any other.
-    pub(super) async fn parks_unhandled(&self, delivery: &Delivery, failures: i64) -> bool {
-        let is_back: bool = detour::was_taken_by(delivery, &self.queue);
-        let Some(places) = self.places.as_ref().filter(|_| is_back) else {
-            return false;
-        };
-        let header: Option<Value<'_>> = delivery.header(ERROR);
-        let error: &str = header.as_ref().and_then(Value::as_str).unwrap_or_default();
-        self.move_to(places, delivery, None, error, failures - 1)
-            .await;
-        true
+    pub(super) fn parks_unhandled<'a>(
+        &'a self,
+        delivery: &'a Delivery,
+        failures: i64,
+    ) -> Boxed<'a, bool> {
+        Box::pin(async move {
+            let is_back: bool = detour::was_taken_by(delivery, &self.queue);
+            let Some(places) = self.places.as_ref().filter(|_| is_back) else {
+                return false;
+            };
+            let header: Option<Value<'_>> = delivery.header(ERROR);
+            let error: &str = header.as_ref().and_then(Value::as_str).unwrap_or_default();
+            self.move_to(places, delivery, None, error, failures - 1)
+                .await;
+            true
+        })
     }
 
     /// Deals with the failure of a message that has had `retried` retries. Returns `true` if the handler is to get the
     /// same delivery again.
-    pub(super) async fn retries_in_worker(
-        &self,
-        delivery: &Delivery,
-        failed: &Failed,
+    pub(super) fn retries_in_worker<'a>(
+        &'a self,
+        delivery: &'a Delivery,
+        failed: &'a Failed,
         retried: i64,
-    ) -> bool {
-        let error = &failed.with_causes;
-        if !delivery.is_outstanding() {
-            tracing::warn!(
-                ?error,
-                "a message was not handled, and is already settled or back in its queue"
-            );
-            return false;
-        }
-        tracing::warn!(?error, queue = ?self.queue, retries = retried, "a message was not handled");
-        let mut delay = self
-            .schedule
-            .delay(retried)
-            .filter(|_| !failed.is_permanent);
-        if let Some(delay) = delay.take_if(|_| self.waits_in_worker(delivery)) {
-            if self.wait_for_retry(delivery, delay).await {
-                return delivery.is_outstanding();
-            }
-            // The next worker gets the message, but not from a stream.
-            if self.places.is_none() || delivery.offset_in_stream().is_none() {
-                delivery.give_up();
+    ) -> Boxed<'a, bool> {
+        Box::pin(async move {
+            let error = &failed.with_causes;
+            if !delivery.is_outstanding() {
+                tracing::warn!(
+                    ?error,
+                    "a message was not handled, and is already settled or back in its queue"
+                );
                 return false;
             }
-        }
-        match &self.places {
-            Some(places) => self.move_to(places, delivery, delay, error, retried).await,
-            None if delivery.is_from_stream() => delivery.give_up(),
-            None => _ = delivery.reject(),
-        }
-        false
+            tracing::warn!(?error, queue = ?self.queue, retries = retried, "a message was not handled");
+            let mut delay = self
+                .schedule
+                .delay(retried)
+                .filter(|_| !failed.is_permanent);
+            if let Some(delay) = delay.take_if(|_| self.waits_in_worker(delivery)) {
+                if self.wait_for_retry(delivery, delay).await {
+                    return delivery.is_outstanding();
+                }
+                // The next worker gets the message, but not from a stream.
+                if self.places.is_none() || delivery.offset_in_stream().is_none() {
+                    delivery.give_up();
+                    return false;
+                }
+            }
+            match &self.places {
+                Some(places) => self.move_to(places, delivery, delay, error, retried).await,
+                None if delivery.is_from_stream() => delivery.give_up(),
+                None => _ = delivery.reject(),
+            }
+            false
+        })
     }
 
     /// Returns `false` if the worker stops before it is the message's turn again.

@@ -1,7 +1,6 @@
 //! Declares the queues for failed messages. Other messages do not wait for one that is down.
 
 use std::future::pending;
-use std::pin::Pin;
 use std::sync::Arc;
 
 use tokio::time::{Instant, timeout};
@@ -10,6 +9,7 @@ use super::existing::SILENT_QUEUE_WAIT;
 use super::retries::Failures;
 use super::retry_queues::{Places, Schedule};
 use crate::api::Consume;
+use crate::boxed::Boxed;
 use crate::client::consume::state::ConsumeState;
 use crate::client::consume::stream::IsStream;
 use crate::error::Error;
@@ -17,7 +17,7 @@ use crate::proto::Behaviour;
 
 pub(super) enum Setup {
     Running {
-        declaring: Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>,
+        declaring: Boxed<'static, Result<(), Error>>,
         failures: Arc<Failures>,
         began: Instant,
     },
@@ -55,27 +55,29 @@ impl Setup {
 
     /// A program may use the queues after the worker has stopped. So this waits for the retry
     /// queues until the deadline of a call, and briefly for the parked queue, which comes last.
-    pub(super) async fn finish(self) -> Result<(), Error> {
-        let (mut declaring, failures, began) = match self {
-            Setup::Ended(result) => return result,
-            Setup::Running {
-                declaring,
-                failures,
-                began,
-            } => (declaring, failures, began),
-        };
-        let client: &ConsumeState = &failures.client.consume;
-        while began.elapsed() < client.options.call_deadline()
-            && *client.connections.consuming.borrow()
-        {
-            let is_last: bool = failures.places.as_ref().and_then(Places::retries).is_some();
-            match timeout(SILENT_QUEUE_WAIT, &mut declaring).await {
-                Ok(result) => return result,
-                Err(_) if is_last => break,
-                Err(_) => {}
+    pub(super) fn finish(self) -> Boxed<'static, Result<(), Error>> {
+        Box::pin(async move {
+            let (mut declaring, failures, began) = match self {
+                Setup::Ended(result) => return result,
+                Setup::Running {
+                    declaring,
+                    failures,
+                    began,
+                } => (declaring, failures, began),
+            };
+            let client: &ConsumeState = &failures.client.consume;
+            while began.elapsed() < client.options.call_deadline()
+                && *client.connections.consuming.borrow()
+            {
+                let is_last: bool = failures.places.as_ref().and_then(Places::retries).is_some();
+                match timeout(SILENT_QUEUE_WAIT, &mut declaring).await {
+                    Ok(result) => return result,
+                    Err(_) if is_last => break,
+                    Err(_) => {}
+                }
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 }
 
