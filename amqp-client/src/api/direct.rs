@@ -5,7 +5,7 @@ use std::task::{Context, Poll, Waker, ready};
 
 use super::channel::ConfirmChannel;
 use super::confirm::Confirm;
-use crate::driver::{ChannelCore, PublishSpan, Role};
+use crate::driver::{ChannelCore, PublishSpan, Role, Unwritten};
 use crate::error::NotSent;
 use crate::message::Unsent;
 use crate::outcome::Outcome;
@@ -29,9 +29,13 @@ impl ConfirmChannel {
 
     /// Publishes a message if it can be sent without waiting. Otherwise the caller tries again.
     #[inline]
-    pub(crate) fn try_send(&self, unsent: &mut Unsent) -> Option<Confirm> {
+    pub(crate) fn try_send(
+        &self,
+        unsent: &mut Unsent,
+        unwritten: &mut Option<Unwritten>,
+    ) -> Option<Confirm> {
         let span: PublishSpan = PublishSpan::begin(self.core.id().number, unsent);
-        match self.core.publish(unsent) {
+        match self.core.publish_into(unsent, unwritten) {
             Ok(Some(seq)) => Some(Confirm::new(&self.core, seq, span)),
             Ok(None) | Err(_) => {
                 span.postponed();

@@ -149,6 +149,18 @@ impl Drop for Watcher {
     }
 }
 
+/// Publishes that the connection's task does not know of yet. Dropping this wakes it.
+///
+/// A task of the client needs no [burst](super::burst) with its timer, because it can be relied on
+/// to drop this before it sleeps.
+pub(crate) struct Unwritten(Arc<Shared>);
+
+impl Drop for Unwritten {
+    fn drop(&mut self) {
+        self.0.wake_task();
+    }
+}
+
 /// The data that all handles of a channel share. Dropping the last handle closes the channel.
 pub(crate) struct ChannelCore {
     connection: Arc<ConnectionCore>,
@@ -299,6 +311,23 @@ impl ChannelCore {
     ) -> Result<(PublishSeq, Role), NotSent> {
         self.shared()
             .publish_and_wait(&self.id, self.slot, unsent, waker)
+    }
+
+    /// Like [`publish`](Self::publish), but leaves it to `unwritten` to wake the connection's task.
+    #[inline]
+    pub(crate) fn publish_into(
+        &self,
+        unsent: &mut Unsent,
+        unwritten: &mut Option<Unwritten>,
+    ) -> Result<Option<PublishSeq>, NotSent> {
+        let shared: &Arc<Shared> = self.shared();
+        if !unwritten
+            .as_ref()
+            .is_some_and(|earlier| Arc::ptr_eq(&earlier.0, shared))
+        {
+            *unwritten = Some(Unwritten(shared.clone()));
+        }
+        shared.publish_quietly(&self.id, self.slot, unsent)
     }
 
     pub(crate) fn release_burst(&self) {

@@ -30,7 +30,7 @@ pub(crate) use burst::Role;
 pub(crate) use call::{Call, close_result};
 pub(crate) use connect::{connect, open_over};
 pub use event::Event;
-pub(crate) use handle::{ChannelCore, ConnectionCore, View, Watcher};
+pub(crate) use handle::{ChannelCore, ConnectionCore, Unwritten, View, Watcher};
 pub use state::Overflow;
 pub(crate) use state::{Bounds, ConsumerEnd, DeliveryBatch, Shared, Unread};
 pub(crate) use trace::{PublishSpan, process_span};

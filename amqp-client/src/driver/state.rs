@@ -98,6 +98,21 @@ impl Shared {
         Ok(published)
     }
 
+    /// Like [`publish`](Self::publish), but the caller has to [wake the task](Self::wake_task).
+    #[inline]
+    pub(super) fn publish_quietly(
+        &self,
+        id: &ChannelId,
+        slot: usize,
+        unsent: &mut Unsent,
+    ) -> Result<Option<PublishSeq>, NotSent> {
+        self.state.lock().publish(id, slot, unsent)
+    }
+
+    pub(super) fn wake_task(&self) {
+        unlock(self.state.lock(), true);
+    }
+
     /// Like [`publish`](Self::publish) on a channel in confirm mode, but also stores the waker for
     /// the outcome, and takes part in a [`Burst`].
     #[inline]

@@ -22,6 +22,7 @@ use crate::client::publish::state::PublishState;
 use crate::client::session::connections::{Connections, Route};
 use crate::client::session::lazy::Opened;
 use crate::client::session::pool::{Lease, Pool, StreamId};
+use crate::driver::Unwritten;
 use crate::error::{Error, ErrorKind, NotSent};
 use crate::message::{IdOrigin, Message, Publication, Unsent};
 use crate::outcome::{Outcome, UnknownReason};
@@ -196,7 +197,11 @@ impl Publish {
 
     /// Like [`send`](Self::send), for a first attempt that neither waits nor fails. As on the fast
     /// path, the channel gets the message itself, because a copy would cost a quarter more.
-    pub(super) fn try_send(&mut self, channel: &AttemptChannel) -> Option<Confirm> {
+    pub(super) fn try_send(
+        &mut self,
+        channel: &AttemptChannel,
+        unwritten: &mut Option<Unwritten>,
+    ) -> Option<Confirm> {
         let lease: &Lease = &channel.lease;
         let is_ready: bool = self.client.is_ready(&self.original) && !lease.low_disk.is_low();
         let is_plain: bool = self.is_first_attempt() && channel.spare.is_none();
@@ -210,7 +215,7 @@ impl Publish {
             message: std::mem::replace(&mut self.original.message, Message::new(Bytes::new())),
         });
         unsent.id_origin = self.id_origin;
-        let confirm: Option<Confirm> = lease.try_send(&mut unsent);
+        let confirm: Option<Confirm> = lease.try_send(&mut unsent, unwritten);
         match confirm {
             Some(_) => self.is_lent = true,
             None => self.original = unsent.take(),

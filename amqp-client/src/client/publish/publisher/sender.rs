@@ -5,6 +5,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -16,11 +17,14 @@ use crate::client::publish::attempts::Next;
 use crate::client::publish::failure::{FailureReason, NotSentReason};
 use crate::client::session::pool::Pool;
 use crate::client::topology::writer::Writer;
+use crate::driver::Unwritten;
 
 pub(super) struct Sender {
     pub(super) queue: Arc<Queue>,
     pub(super) key: LaneKey,
     pub(super) changed: Arc<Notify>,
+    /// What has been sent during this poll of the task.
+    pub(super) unwritten: Mutex<Option<Unwritten>>,
     pub(super) has_ended: bool,
 }
 
@@ -80,12 +84,21 @@ impl Sender {
         entry: &mut Entry,
     ) -> Result<Confirm, Setback> {
         if self.is_in_turn(entry)
-            && let Some(confirm) = entry.span.in_scope(|| entry.publish.try_send(channel))
+            && let Some(confirm) = self.try_send(channel, entry)
         {
             return Ok(confirm);
         }
         let send = pin!(async { entry.publish.send(channel).await.map_err(Setback::NotSent) });
         self.in_turn(entry, send).await
+    }
+
+    fn try_send(&self, channel: &AttemptChannel, entry: &mut Entry) -> Option<Confirm> {
+        // A subscriber for traces must not run under the lock.
+        let mut unwritten: Option<Unwritten> = self.unwritten.lock().take();
+        let send = || entry.publish.try_send(channel, &mut unwritten);
+        let confirm: Option<Confirm> = entry.span.in_scope(send);
+        *self.unwritten.lock() = unwritten;
+        confirm
     }
 
     /// Whether the publish is the first of its lane, and its caller waits.
