@@ -141,7 +141,10 @@ fn all_parts_tell_that_the_runtime_of_the_client_has_ended() {
         let closed = |it: &_| matches!(it, FailureReason::NotSent(NotSentReason::ClientClosed));
         assert!(closed(&sent.unwrap_err().reason));
         let calls = soon("the calls", calls).await.into_iter();
-        let is_unsent = calls.map(|it| closed(&it.unwrap_err().reason));
+        let is_unsent = calls.map(Result::unwrap_err).map(|failure| {
+            assert_eq!(failure.publication.message.body(), "tea");
+            closed(&failure.reason)
+        });
         assert_eq!(is_unsent.collect::<Vec<_>>(), [false, true, false, true]);
         sink.feed(publication()).await.unwrap();
         soon("the sink", sink.close()).await.unwrap();

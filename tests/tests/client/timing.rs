@@ -51,6 +51,31 @@ async fn closing_an_idle_sink_ends_the_task_that_waits_for_its_outcomes() {
     assert_eq!(soon("the reader", reader).await.unwrap(), 0);
 }
 
+/// Each of these publishes waits for its channel to open, and then lends its message to it.
+#[tokio::test(start_paused = true)]
+async fn a_publish_that_has_waited_fails_on_time_and_with_its_message() {
+    for (is_ordered, is_nacked) in [(false, false), (false, true), (true, false), (true, true)] {
+        let (client, mut peer, _servers) = connected().await;
+        let publisher = client.publisher().deadline(Duration::from_secs(3));
+        let publisher = publisher.attempts(1).when(is_ordered, |it| it.ordered());
+        let began = Instant::now();
+        let publish = publisher.publish("", "work", message("tea").kind("order"));
+        let server = async {
+            sleep(Duration::from_secs(1)).await;
+            let channel = peer.open_confirm_channel().await;
+            peer.expect_publish().await;
+            if is_nacked {
+                peer.send_nack(channel, 1, false).await;
+            }
+        };
+        let failure = tokio::join!(publish, server).0.unwrap_err();
+        assert_eq!(began.elapsed().as_secs(), if is_nacked { 1 } else { 3 });
+        let message = &failure.publication.message;
+        assert_eq!(message.body(), "tea");
+        assert_eq!(message.properties().kind.unwrap(), "order");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_burst_of_publishes_waits_only_while_its_first_is_not_polled() {
     for (confirms, then, expected_ms) in [

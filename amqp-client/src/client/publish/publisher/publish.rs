@@ -196,7 +196,7 @@ impl Publish {
     }
 
     /// Like [`send`](Self::send), for a first attempt that neither waits nor fails. As on the fast
-    /// path, the channel gets the message itself, because a copy would cost a quarter more.
+    /// path, the channel gets the message itself, because a copy would cost a sixth more.
     pub(super) fn try_send(
         &mut self,
         channel: &AttemptChannel,
