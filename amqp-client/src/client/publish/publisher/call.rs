@@ -1,7 +1,6 @@
 //! One call of `publish`: the fast path, and the way into the queue if that is not enough.
 
 use std::future::ready;
-use std::pin::Pin;
 
 use amqp_codec::{ShortStr, TooLong};
 use tokio::time::Instant;
@@ -10,6 +9,7 @@ use super::Publisher;
 use super::options::Options;
 use super::publish::{AttemptChannel, Ending, Publish, why_not_sent};
 use super::ticket::Ticket;
+use crate::boxed::Boxed;
 use crate::client::publish::attempts::Next;
 use crate::client::publish::decision::Neighbours;
 use crate::client::publish::failure::{
@@ -26,9 +26,6 @@ use crate::outcome::Outcome;
 
 /// The channel and the result of an attempt that did not go through the queue.
 type DirectAttempt = (Opened<Lease>, Result<Outcome, NotSent>);
-
-/// What remains of a publish after the fast path.
-type Rest<'p> = Pin<Box<dyn Future<Output = Ending> + Send + 'p>>;
 
 impl Publisher {
     /// Publishes a message, and waits until a queue has it.
@@ -92,7 +89,7 @@ impl Publisher {
             let record = PublishRecord::new(&self.client.recorder, unsent.publication());
             let number: u64 = self.queue.next_number();
             // The block keeps its variables out of the future.
-            let rest: Rest<'_> = {
+            let rest: Boxed<'_, Ending> = {
                 let first: Option<DirectAttempt> =
                     match self.cached_channel(unsent.publication(), &invalid) {
                         // This is the fast path. Nearly every publish is acked at the first attempt.
@@ -121,7 +118,7 @@ impl Publisher {
         number: u64,
         began: Instant,
         first: Option<DirectAttempt>,
-    ) -> Rest<'_> {
+    ) -> Boxed<'_, Ending> {
         let sent: Option<Publication> = match &first {
             Some((_, Ok(outcome))) => outcome.clone().into_publication(),
             Some((_, Err(_))) | None => None,
