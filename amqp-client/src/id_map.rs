@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
 /// A map with a fast hash that does not resist collisions. Use it only for keys that the client
-/// assigns, or for a map whose size has a small limit.
+/// or the program assigns, or for a map whose size has a small limit.
 pub(crate) type IdMap<K, V> = HashMap<K, V, BuildHasherDefault<IdHasher>>;
 
 /// A hasher that multiplies the key by an odd constant. Consecutive keys get different low bits, which `HashMap` uses

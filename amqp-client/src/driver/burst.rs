@@ -19,8 +19,8 @@ use std::time::{Duration, Instant};
 
 /// This many confirms together announce a burst.
 const MIN_CONFIRMS: usize = 8;
-/// How long a burst is expected, and so the longest that a stalled leader can delay a frame. It is
-/// the shortest time that tokio's timer knows.
+/// How long a burst is expected. tokio's timer knows no shorter time and rounds up, so a stalled
+/// leader can delay a frame by about twice as much.
 const DURATION: Duration = Duration::from_millis(1);
 /// This many bytes are worth a write, so that the broker can begin.
 const MAX_BYTES: usize = 256 << 10;

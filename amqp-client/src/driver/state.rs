@@ -136,7 +136,7 @@ impl Shared {
         Ok((seq, role))
     }
 
-    /// Stores the waker for the outcome of a publish. If the outcome is there, returns the waker.
+    /// Stores the first waker for the outcome of a publish. If the outcome is there, returns the waker.
     #[inline]
     pub(super) fn wake_at_outcome(
         &self,

@@ -46,6 +46,13 @@ impl PublishSpan {
         PublishSpan(enabled)
     }
 
+    /// Whether [`begin`](Self::begin) may add a trace context to a message now.
+    #[inline]
+    pub(crate) fn may_add_context() -> bool {
+        cfg!(feature = "opentelemetry")
+            && (tracing::level_enabled!(Level::DEBUG) || !Span::current().is_disabled())
+    }
+
     /// Sets the failure that the span reports if it is dropped. `None` means that a drop is no failure.
     pub(crate) fn on_drop(&mut self, failure: Option<&'static str>) {
         if let Some(enabled) = &mut self.0 {

@@ -81,6 +81,18 @@ async fn the_trace_goes_on_if_spans_below_info_are_off() {
     assert_eq!(traces.len(), 1, "{:?}", names(&spans));
 }
 
+/// The program may publish it again in another trace.
+#[tokio::test]
+async fn a_batch_gives_a_message_back_without_a_trace() {
+    let _guard = record(&InMemorySpanExporter::default(), LevelFilter::INFO);
+    let (_broker, client) = stage().await;
+    let mut batch = client.publisher().batch();
+    batch.add("", "nowhere", message("tea"));
+    let finish = batch.finish().instrument(tracing::info_span!("request"));
+    let failure = soon("the batch", finish).await.remove(0).unwrap_err();
+    assert_eq!(failure.publication.message.properties().headers, None);
+}
+
 /// An outbox stores a message with the trace of its request.
 #[tokio::test]
 async fn a_message_keeps_the_trace_that_it_has() {

@@ -22,7 +22,7 @@ use crate::client::publish::state::PublishState;
 use crate::client::session::connections::{Connections, Route};
 use crate::client::session::lazy::Opened;
 use crate::client::session::pool::{Lease, Pool, StreamId};
-use crate::driver::Unwritten;
+use crate::driver::{PublishSpan, Unwritten};
 use crate::error::{Error, ErrorKind, NotSent};
 use crate::message::{IdOrigin, Message, Publication, Unsent};
 use crate::outcome::{Outcome, UnknownReason};
@@ -39,6 +39,7 @@ pub(super) struct Publish {
     /// The message as the caller gets it back after a failure.
     original: Publication,
     /// Whether a channel has the message of `original`, and will give it back unless it is acked.
+    /// An ack always ends the publish.
     is_lent: bool,
     /// A message is rerouted at most once, to prevent a loop.
     rerouted: Option<Box<Publication>>,
@@ -209,16 +210,21 @@ impl Publish {
             return None;
         }
         lease.note_exchange(&self.original.exchange);
+        // The context of this attempt must not stay in the message.
+        self.is_lent = !PublishSpan::may_add_context();
+        let message: &mut Message = &mut self.original.message;
         let mut unsent = Unsent::new(Publication {
             exchange: self.original.exchange.clone(),
             routing_key: self.original.routing_key.clone(),
-            message: std::mem::replace(&mut self.original.message, Message::new(Bytes::new())),
+            message: match self.is_lent {
+                true => std::mem::replace(message, Message::new(Bytes::new())),
+                false => message.clone(),
+            },
         });
         unsent.id_origin = self.id_origin;
         let confirm: Option<Confirm> = lease.try_send(&mut unsent, unwritten);
-        match confirm {
-            Some(_) => self.is_lent = true,
-            None => self.original = unsent.take(),
+        if confirm.is_none() {
+            self.take_back(unsent.take());
         }
         confirm.map(Confirm::needed)
     }

@@ -8,7 +8,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use amqp_codec::{ReplyCode, ShortStr};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Lease, Pool, StreamId};
 use crate::client::session::lazy::{Opened, Opening};
@@ -45,10 +45,10 @@ impl Pool {
         if self.low_disk.is_low() {
             return None;
         }
-        let mut state = self.shared.0.lock();
+        let state = self.shared.0.lock();
         match state.by_exchange.get(exchange) {
             Some(all) => with_options(all, options, stream)?.opened(),
-            None => self.reassign(&mut state, exchange, options, stream),
+            None => self.reassign(state, exchange, options, stream),
         }
     }
 
@@ -57,7 +57,7 @@ impl Pool {
     #[cold]
     fn reassign(
         &self,
-        state: &mut State,
+        mut state: MutexGuard<'_, State>,
         exchange: &ShortStr<'static>,
         options: &ConfirmOptions,
         stream: Option<StreamId>,
@@ -73,6 +73,8 @@ impl Pool {
         })?;
         let channel: Option<Opened<Lease>> = shared.channel.opened();
         state.by_exchange.insert(exchange.clone(), vec![shared]);
+        drop(state);
+        self.note_opening(None);
         channel.inspect(|channel| channel.note_exchange(exchange))
     }
 
