@@ -227,17 +227,28 @@ impl Client {
         self.choices.pick(declared).unwrap_or_default()
     }
 
+    fn exchange_and_key(&mut self) -> (Name, Name) {
+        let is_long: bool = self.sometimes(Feature::WholeMessages, 6);
+        let exchange: Name = self.any_exchange();
+        let key: Name = match is_long {
+            true => super::name("Größe.".repeat(32)),
+            false => self.choices.of([short!("a"), short!("a.b"), short!("")]),
+        };
+        // On the default exchange the key names a queue, and somebody else may have that one.
+        match exchange.is_empty() && !key.is_empty() {
+            true => (
+                exchange,
+                super::name(format_args!("{}.no.{key}", self.prefix)),
+            ),
+            false => (exchange, key),
+        }
+    }
+
     /// Where a message goes: to the queue, to one of the exchanges, or nowhere.
     pub(super) fn address(&mut self, queue: &Name) -> basic::Publish<'static> {
         let (exchange, routing_key) = match self.choices.below(4) {
             0 | 1 => (ShortStr::EMPTY, queue.clone()),
-            _ if self.sometimes(Feature::WholeMessages, 6) => {
-                (self.any_exchange(), super::name("Größe.".repeat(32)))
-            }
-            _ => (
-                self.any_exchange(),
-                self.choices.of([short!("a"), short!("a.b"), short!("")]),
-            ),
+            _ => self.exchange_and_key(),
         };
         let mandatory = self.sometimes(Feature::Mandatory, 2);
         basic::Publish {
