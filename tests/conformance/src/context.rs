@@ -25,7 +25,16 @@ pub struct Context {
     names: Cell<u32>,
     chop: Chop,
     factor: f64,
+    may_hurt: bool,
 }
+
+/// What the names of all queues and exchanges begin with, in the suite and in the fuzzer.
+pub(crate) const PREFIX: &str = "amqp-conformance";
+
+/// Takes the place of the user's password in all but a well-formed login, because a broker may log
+/// what it does not understand. It is RabbitMQ's default and so no secret. On a test broker it is
+/// often the right one, and a check then also sees whether the broker lets the client in.
+pub(crate) const STAND_IN_PASSWORD: &str = "guest";
 
 /// How long a thing that is expected may take.
 const PATIENCE: Duration = Duration::from_secs(4);
@@ -47,7 +56,17 @@ impl Context {
             names: Cell::new(0),
             chop,
             factor,
+            may_hurt: false,
         }
+    }
+
+    pub(crate) fn hurting(self, may_hurt: bool) -> Self {
+        Self { may_hurt, ..self }
+    }
+
+    /// Whether the user accepts that others on the broker notice the run (`--hurt`).
+    pub(crate) fn may_hurt(&self) -> bool {
+        self.may_hurt
     }
 
     /// A TCP connection on which nothing has been said yet.
@@ -95,7 +114,15 @@ impl Context {
         self.target.login()
     }
 
-    /// The user's name and password.
+    /// As [`login`](Self::login), with [`STAND_IN_PASSWORD`]: for a login that is malformed or
+    /// out of place.
+    pub(crate) fn stand_in_login(&self) -> Login {
+        let vhost: ShortStr<'static> = self.target.vhost.clone();
+        Login::plain(&self.target.user, STAND_IN_PASSWORD, vhost)
+    }
+
+    /// The user's name and password. Send the password only in a well-formed login: a broker may
+    /// write anything else into its log.
     pub fn credentials(&self) -> (&str, &str) {
         (&self.target.user, &self.target.password)
     }

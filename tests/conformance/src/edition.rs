@@ -57,3 +57,7 @@ pub(crate) const EMPTY_BODY_TO_FANOUT: Change = Change {
     edition: 6,
     like: Some("routing.fanout/ignores-keys"),
 };
+/// The check does not send the user's password outside a well-formed login.
+pub(crate) const KEEPS_PASSWORD: Change = change(7);
+/// The check does not depend on others' names, on rights to them, or on the default queue type.
+pub(crate) const FITS_SHARED_BROKERS: Change = change(7);

@@ -30,6 +30,7 @@ pub mod incident;
 mod input;
 mod invariants;
 mod labels;
+mod leftovers;
 pub mod preflight;
 pub mod profile;
 mod record;

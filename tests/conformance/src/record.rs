@@ -68,7 +68,7 @@ impl Life {
 }
 
 /// Something declared that outlives the connection.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Leftover {
     Queue(ShortStr<'static>),
     Exchange(ShortStr<'static>),

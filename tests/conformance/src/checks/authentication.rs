@@ -4,8 +4,9 @@ use amqp_codec::{LongStr, ReplyCode, ShortStr, Table, connection, short, table};
 
 use super::steps::{SLOW, expect_end_without_a_word};
 use crate::check::Source::{Spec, Text};
+use crate::context::STAND_IN_PASSWORD;
 use crate::harm::Harm;
-use crate::{Check, Connection, Context, Failure, Login, check, extension};
+use crate::{Check, Connection, Context, Failure, Login, check, edition, extension};
 
 const FAILURES: &str = "Authentication Failures Notification";
 const ACCESS_CONTROL: &str = "Access Control (Authentication, Authorisation) in RabbitMQ";
@@ -88,6 +89,7 @@ pub(super) fn checks() -> Vec<Check> {
             .sends("connection.start-ok with the mechanism X-NONE")
             .expects("the end of the stream")
             .harm(Harm::Invalid)
+            .changed(&[edition::KEEPS_PASSWORD])
             .run(async |cx| {
                 let mut login = silent(cx);
                 login.mechanism = short!("X-NONE");
@@ -122,6 +124,7 @@ pub(super) fn checks() -> Vec<Check> {
             .sends("connection.start-ok with an empty mechanism")
             .expects("the end of the stream")
             .harm(Harm::Invalid)
+            .changed(&[edition::KEEPS_PASSWORD])
             .run(async |cx| {
                 let mut login = silent(cx);
                 login.mechanism = ShortStr::EMPTY;
@@ -136,9 +139,10 @@ pub(super) fn checks() -> Vec<Check> {
             .sends("PLAIN with a response without the octets of 0 that part name and password, no capabilities announced")
             .expects("the end of the stream")
             .harm(Harm::Invalid)
+            .changed(&[edition::KEEPS_PASSWORD])
             .run(async |cx| {
-                let (user, password) = cx.credentials();
-                malformed_plain(cx, LongStr::from(format!("{user}{password}"))).await
+                let (user, _) = cx.credentials();
+                malformed_plain(cx, LongStr::from(format!("{user}{STAND_IN_PASSWORD}"))).await
             }),
         check("authentication/plain-empty-response-lets-nobody-in")
             .must(
@@ -183,8 +187,9 @@ pub(super) fn checks() -> Vec<Check> {
             .sends("AMQPLAIN with a table that has no LOGIN")
             .expects("connection.close 403, or the end of the stream")
             .harm(Harm::Invalid)
+            .changed(&[edition::KEEPS_PASSWORD])
             .run(async |cx| {
-                let response = table! { "PASSWORD" => cx.credentials().1 };
+                let response = table! { "PASSWORD" => STAND_IN_PASSWORD };
                 malformed_amqplain(cx, response.as_bytes()).await
             }),
         check("authentication/amqplain-malformed-lets-nobody-in")
@@ -271,7 +276,7 @@ async fn refused(cx: &Context, login: &Login) -> Result<(), Failure> {
 
 /// A client that announces no capabilities: nobody tells it why it is refused.
 fn silent(cx: &Context) -> Login {
-    let mut login = cx.login();
+    let mut login = cx.stand_in_login();
     login.client_properties = Table::EMPTY;
     login
 }

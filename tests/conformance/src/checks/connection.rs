@@ -7,8 +7,9 @@ use amqp_codec::{MethodFields, ReplyCode, ShortStr, channel, connection, exchang
 
 use super::steps::ANY_HARD;
 use crate::check::Source::{Spec, Text};
+use crate::context::STAND_IN_PASSWORD;
 use crate::harm::Harm;
-use crate::{Check, Connection, Context, Event, Failure, check, ensure, ensure_eq};
+use crate::{Check, Connection, Context, Event, Failure, check, edition, ensure, ensure_eq};
 
 pub(super) fn checks() -> Vec<Check> {
     vec![
@@ -250,8 +251,9 @@ pub(super) fn checks() -> Vec<Check> {
             .sends("connection.start-ok on an open connection")
             .expects(ANY)
             .harm(Harm::Invalid)
+            .changed(&[edition::KEEPS_PASSWORD])
             .run(async |cx| {
-                let login = cx.login();
+                let login = cx.stand_in_login();
                 let start_ok = connection::StartOk {
                     client_properties: login.client_properties,
                     mechanism: login.mechanism,
@@ -327,19 +329,25 @@ pub(super) fn checks() -> Vec<Check> {
                 "OAuth 2.0 Authentication Backend",
                 "a client may hand in a new secret on an open connection",
             )
-            .sends("connection.update-secret with the user's password")
-            .expects("connection.update-secret-ok, and a connection that goes on")
+            .sends("connection.update-secret with the secret guest")
+            .expects("connection.update-secret-ok, and a connection that goes on; if the secret is not the user's, a refusal is observed")
+            .changed(&[edition::KEEPS_PASSWORD])
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 let update = connection::UpdateSecret {
-                    new_secret: cx.credentials().1.into(),
+                    new_secret: STAND_IN_PASSWORD.into(),
                     reason: short!("test"),
                 };
-                client
-                    .call::<connection::UpdateSecretOk>(0, update)
-                    .await
-                    .map_err(Failure::refusal_is_unimplemented)?;
-                client.barrier(1).await
+                let is_wrong: bool = cx.credentials().1 != STAND_IN_PASSWORD;
+                let refusals: [&str; 2] = ["connection.close 403", "connection.close 530"];
+                match client.call::<connection::UpdateSecretOk>(0, update).await {
+                    Ok(_) => client.barrier(1).await,
+                    Err(failure) if is_wrong && refusals.contains(&failure.found.as_str()) => {
+                        cx.observe("a wrong secret is refused");
+                        Ok(())
+                    }
+                    Err(failure) => Err(failure.refusal_is_unimplemented()),
+                }
             }),
     ]
 }

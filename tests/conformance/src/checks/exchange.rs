@@ -2,11 +2,11 @@
 
 use amqp_codec::{ReplyCode, ShortStr, Table, exchange, queue, short, table};
 
-use super::steps::ANY_REFUSAL;
+use super::steps::{ANY_REFUSAL, unless_rights_lack};
 use crate::check::Source::{Spec, Text};
 use crate::harm::Harm;
 use crate::verify::Codes;
-use crate::{Check, Connection, Failure, check, ensure_eq, extension};
+use crate::{Check, Connection, Context, Failure, check, edition, ensure_eq, extension};
 
 pub(super) fn checks() -> Vec<Check> {
     [declare(), names(), predeclared(), delete(), bind()]
@@ -410,39 +410,46 @@ fn predeclared() -> Vec<Check> {
                 ),
             };
             check
-                .sends("exchange.declare of the type; passively of amq. and its name; publishes through it to a bound queue")
+                .sends("exchange.declare of the type; passively of amq. and its name; with --hurt, a publish through it to a bound queue")
                 .expects("exchange.declare-ok; the message arrives")
-                .run(async move |cx| {
-                    let queue = cx.name("bound");
-                    let mut client = cx.open_channel().await?;
-                    client
-                        .declare_exchange(1, cx.exchange(kind), kind)
-                        .await
-                        .map_err(Failure::refusal_is_unimplemented)?;
-                    let passive = exchange::Declare {
-                        exchange: ShortStr::from_static(name),
-                        kind: ShortStr::from_static(kind),
-                        passive: true,
-                        ..Default::default()
-                    };
-                    client.call::<exchange::DeclareOk>(1, passive).await?;
-                    client.declare_queue(1, &queue).await?;
-                    let bind = queue::Bind {
-                        queue: queue.clone(),
-                        exchange: ShortStr::from_static(name),
-                        routing_key: queue.clone(),
-                        arguments: table! { "x-match" => "all" },
-                        ..Default::default()
-                    };
-                    client.call::<queue::BindOk>(1, bind).await?;
-                    client.publish(1, name, &queue, "through").await?;
-                    // Others publish to these exchanges too.
-                    let bodies = client.drain(1, &queue, 1).await?;
-                    let came = bodies.iter().any(|body| body == "through");
-                    ensure_eq("message came", &came, &true)
-                })
+                .changed(&[edition::FITS_SHARED_BROKERS])
+                .run(async move |cx| unless_rights_lack(cx, is_there(cx, name, kind).await))
         })
         .collect()
+}
+
+async fn is_there(cx: &Context, name: &'static str, kind: &'static str) -> Result<(), Failure> {
+    let mut client = cx.open_channel().await?;
+    client
+        .declare_exchange(1, cx.exchange(kind), kind)
+        .await
+        .map_err(Failure::refusal_is_unimplemented)?;
+    let passive = exchange::Declare {
+        exchange: ShortStr::from_static(name),
+        kind: ShortStr::from_static(kind),
+        passive: true,
+        ..Default::default()
+    };
+    client.call::<exchange::DeclareOk>(1, passive).await?;
+    // Anybody's queue may be bound to it.
+    if !cx.may_hurt() {
+        return Ok(());
+    }
+    client.note("what follows is sent only with --hurt");
+    let queue = cx.name("bound");
+    client.declare_queue(1, &queue).await?;
+    let bind = queue::Bind {
+        queue: queue.clone(),
+        exchange: ShortStr::from_static(name),
+        routing_key: queue.clone(),
+        arguments: table! { "x-match" => "all" },
+        ..Default::default()
+    };
+    client.call::<queue::BindOk>(1, bind).await?;
+    client.publish(1, name, &queue, "through").await?;
+    // Others publish to it too, so the messages are counted and never read.
+    let came: bool = client.wait_for_any_message(1, &queue).await?;
+    ensure_eq("message came", &came, &true)
 }
 
 const PREDECLARED: [(&str, &str, &str); 5] = [

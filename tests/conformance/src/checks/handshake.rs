@@ -11,7 +11,7 @@ use super::steps::{
 };
 use crate::check::Source::{Spec, Text};
 use crate::harm::Harm;
-use crate::{Check, Context, Event, Failure, Login, check, ensure, ensure_eq, extension};
+use crate::{Check, Context, Event, Failure, Login, check, edition, ensure, ensure_eq, extension};
 
 pub(super) fn checks() -> Vec<Check> {
     vec![
@@ -397,9 +397,10 @@ pub(super) fn checks() -> Vec<Check> {
             .sends("connection.start-ok as the answer to connection.tune")
             .expects("the end of the stream")
             .harm(Harm::Invalid)
+            .changed(&[edition::KEEPS_PASSWORD])
             .run(async |cx| {
                 let (mut client, _) = tuned(cx).await?;
-                client.send_start_ok(&cx.login()).await?;
+                client.send_start_ok(&cx.stand_in_login()).await?;
                 expect_end_without_a_word(&mut client).await
             }),
         check("handshake/tune-ok-twice")
@@ -451,8 +452,9 @@ pub(super) fn checks() -> Vec<Check> {
             .sends("connection.start-ok on channel 1")
             .expects("the end of the stream, or connection.close 503")
             .harm(Harm::Invalid)
+            .changed(&[edition::KEEPS_PASSWORD])
             .run(async |cx| {
-                let login = cx.login();
+                let login = cx.stand_in_login();
                 let start_ok = connection::StartOk {
                     client_properties: login.client_properties,
                     mechanism: login.mechanism,

@@ -2,7 +2,7 @@
 
 use amqp_codec::{MethodFields, ReplyCode, ShortStr, basic, exchange, queue, short, table};
 
-use super::steps::{ANY_REFUSAL, unless_none_is_transient};
+use super::steps::{ANY_REFUSAL, lacks_rights, unless_none_is_transient};
 use crate::check::Source::{Spec, Text};
 use crate::harm::Harm;
 use crate::verify::Codes;
@@ -152,10 +152,14 @@ fn declare() -> Vec<Check> {
             )
             .sends("queue.declare with the empty name, twice; a publish to the first name")
             .expects("two names, not empty and not the same; the message in the first queue alone")
+            .changed(&[edition::FITS_SHARED_BROKERS])
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 let unnamed = queue::Declare { exclusive: true, ..Default::default() };
-                let one: queue::DeclareOk = client.call(1, unnamed.clone()).await?;
+                let one: queue::DeclareOk = match client.call(1, unnamed.clone()).await {
+                    Err(failure) if lacks_rights(cx, &failure) => return Ok(()),
+                    declared => declared?,
+                };
                 let two: queue::DeclareOk = client.call(1, unnamed).await?;
                 ensure(!one.queue.is_empty(), "a name", "the empty name")?;
                 ensure(one.queue != two.queue, "another name", "the same name twice")?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use amqp_codec::basic::{self, Properties};
 use amqp_codec::{ReplyCode, ShortStr, Table, Value, queue, short, table};
 
-use super::steps::unless_none_is_transient;
+use super::steps::{defaults_to_quorum, unless_none_is_transient};
 use crate::connection::Confirm;
 use crate::event::Content;
 use crate::harm::Harm;
@@ -138,35 +138,46 @@ fn expiry() -> Vec<Check> {
             .rabbitmq(TTL, "a queue that is not used for x-expires milliseconds is deleted")
             .sends("a queue with x-expires 200 and a consumer on another queue; passively until it is gone")
             .expects("channel.close 404 within some seconds")
-            .changed(&[edition::PLAINER_QUEUES])
+            .changed(&[edition::PLAINER_QUEUES, edition::FITS_SHARED_BROKERS])
             .run(async |cx| {
-                let queue = cx.queue("expiring");
-                let mut client = cx.open_channel().await?;
-                let declare = queue::Declare {
-                    queue: queue.clone(),
-                    durable: true,
-                    arguments: table! { "x-expires" => 200 },
-                    ..Default::default()
-                };
-                client.call::<queue::DeclareOk>(1, declare).await?;
-                // Declaring it again, even passively, counts as use: each wait is longer than the time it has.
-                for channel in 2..6 {
-                    client.expect_silence(Duration::from_millis(600)).await?;
-                    client.open_channel(channel).await?;
-                    let passive = queue::Declare {
-                        queue: queue.clone(),
-                        passive: true,
-                        ..Default::default()
-                    };
-                    client.send(channel, passive).await?;
-                    let event = client.next_on(channel).await;
-                    if event.found() == "channel.close 404" {
-                        return Ok(());
-                    }
+                match expires_unused(cx).await {
+                    // A quorum queue needs a longer time to expire reliably, and has its own check.
+                    Err(failure) if !failure.may_be_the_end() && defaults_to_quorum(cx).await => Ok(()),
+                    outcome => outcome,
                 }
-                Err(Failure::new("channel.close 404", "the queue is still there"))
             }),
     ]
+}
+
+async fn expires_unused(cx: &Context) -> Result<(), Failure> {
+    let queue = cx.queue("expiring");
+    let mut client = cx.open_channel().await?;
+    let declare = queue::Declare {
+        queue: queue.clone(),
+        durable: true,
+        arguments: table! { "x-expires" => 200 },
+        ..Default::default()
+    };
+    client.call::<queue::DeclareOk>(1, declare).await?;
+    // Declaring it again, even passively, counts as use: each wait is longer than the time it has.
+    for channel in 2..6 {
+        client.expect_silence(Duration::from_millis(600)).await?;
+        client.open_channel(channel).await?;
+        let passive = queue::Declare {
+            queue: queue.clone(),
+            passive: true,
+            ..Default::default()
+        };
+        client.send(channel, passive).await?;
+        let event = client.next_on(channel).await;
+        if event.found() == "channel.close 404" {
+            return Ok(());
+        }
+    }
+    Err(Failure::new(
+        "channel.close 404",
+        "the queue is still there",
+    ))
 }
 
 fn length() -> Vec<Check> {
@@ -363,14 +374,18 @@ async fn of_type(
 fn kinds() -> Vec<Check> {
     vec![
         check("queue.arguments/type-classic")
-            .rabbitmq("Queues", "x-queue-type classic is what a queue is without it")
+            .rabbitmq("Queues", "x-queue-type classic is what a queue is without it, unless the default type is another")
             .sends("queue.declare with x-queue-type classic, then without")
             .expects("queue.declare-ok both times: they are equivalent")
+            .changed(&[edition::FITS_SHARED_BROKERS])
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
                 let queue = of_type(cx, &mut client, table! {}, "classic").await?;
                 let declare = queue::Declare { queue, durable: true, ..Default::default() };
-                client.call::<queue::DeclareOk>(1, declare).await.map(drop)
+                match client.call::<queue::DeclareOk>(1, declare).await {
+                    Err(failure) if failure.found == "channel.close 406" && defaults_to_quorum(cx).await => Ok(()),
+                    declared => declared.map(drop),
+                }
             }),
         check("queue.arguments/quorum-counts-deliveries")
             .rabbitmq("Quorum Queues, Poison Message Handling", "a quorum queue counts failed deliveries in x-delivery-count and drops a message after x-delivery-limit of them")

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use amqp_codec::{ReplyCode, ShortStr, basic, connection, queue};
+use amqp_codec::{ReplyCode, ShortStr, basic, connection, queue, table};
 
 use crate::event::END;
 use crate::failure::FailureKind;
@@ -231,4 +231,52 @@ pub(super) async fn unless_none_is_transient(
         }
         _ => Err(failure),
     }
+}
+
+/// Whether the user has no rights on a name that the check cannot choose, which is then observed.
+/// Only RabbitMQ's text tells that from a broker that wrongly refuses the name to everybody.
+pub(super) fn lacks_rights(cx: &Context, failure: &Failure) -> bool {
+    let text: &str = failure.detail.as_deref().unwrap_or_default();
+    let lacks: bool = failure.found == "channel.close 403" && text.contains("' refused for user '");
+    if lacks {
+        cx.observe("not checked in full: the user has no rights on a name that begins with amq.");
+    }
+    lacks
+}
+
+/// The outcome of a check that needs such a name.
+pub(super) fn unless_rights_lack(
+    cx: &Context,
+    outcome: Result<(), Failure>,
+) -> Result<(), Failure> {
+    match outcome {
+        Err(failure) if lacks_rights(cx, &failure) => Ok(()),
+        outcome => outcome,
+    }
+}
+
+/// Whether a queue without `x-queue-type` is a quorum queue and no classic one, which is then
+/// observed. The operator can choose that.
+pub(super) async fn defaults_to_quorum(cx: &Context) -> bool {
+    let ask = async || {
+        let (mut client, queue) = shared(cx).await?;
+        let of_type = |kind: &str| queue::Declare {
+            queue: queue.clone(),
+            durable: true,
+            arguments: table! { "x-queue-type" => kind },
+            ..Default::default()
+        };
+        client
+            .call::<queue::DeclareOk>(1, of_type("quorum"))
+            .await?;
+        client.send(1, of_type("classic")).await?;
+        client
+            .expect_channel_error(1, ReplyCode::PRECONDITION_FAILED)
+            .await
+    };
+    let is_quorum: bool = ask().await.is_ok();
+    if is_quorum {
+        cx.observe("not checked in full: the default queue type is quorum");
+    }
+    is_quorum
 }

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 use std::fs::OpenOptions;
-use std::io;
+use std::io::{self, Write as _};
 use std::path::PathBuf;
 
 use clap::Args;
@@ -10,6 +10,7 @@ use globset::{Glob, GlobSet, GlobSetBuilder};
 
 use super::{Complaint, Stored, write};
 use crate::check::{Check, Level};
+use crate::context::PREFIX;
 use crate::edition;
 use crate::escape;
 use crate::profile::Profile;
@@ -182,14 +183,28 @@ fn globs(globs: &[Glob], checks: &[Check]) -> Result<GlobSet, Complaint> {
 /// Begins no further check once the user asks for the end: those that run clean up after themselves. Whoever asks again
 /// does not want to wait for that.
 pub(super) async fn interrupt(interrupted: &Cell<bool>) -> Complaint {
-    if let Err(error) = asked_for_the_end().await {
+    let asked: io::Result<()> = tokio::select! {
+        asked = asked_for_the_end() => asked,
+        hung_up = hang_up() => hung_up,
+    };
+    if let Err(error) = asked {
         eprintln!("Ctrl-C will not be heard: {error}");
         return std::future::pending().await;
     }
     interrupted.set(true);
-    eprintln!("interrupted: what runs cleans up; once more to end at once");
+    // The terminal may be gone.
+    let _ = writeln!(
+        io::stderr(),
+        "interrupted: what runs cleans up; once more to end at once"
+    );
+    // One hang-up can bring two signals, from the shell and from the kernel, so it does not count here.
     match asked_for_the_end().await {
-        Ok(()) => Complaint::new(1, "interrupted twice: not everything was cleaned up"),
+        Ok(()) => Complaint::new(
+            1,
+            format_args!(
+                "interrupted twice: not everything was cleaned up; on a broker, names that begin with `{PREFIX}.` may be left"
+            ),
+        ),
         Err(_) => std::future::pending().await,
     }
 }
@@ -207,4 +222,24 @@ async fn asked_for_the_end() -> io::Result<()> {
     }
     #[cfg(not(unix))]
     tokio::signal::ctrl_c().await
+}
+
+/// SIGHUP, if it would kill the process. A handler would also end a run under `nohup`, and only
+/// Linux tells without `unsafe` whether the signal is ignored.
+async fn hang_up() -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    {
+        use tokio::signal::unix::{SignalKind, signal};
+        let status: String = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let ignored: Option<u128> = status
+            .lines()
+            .find_map(|line| line.strip_prefix("SigIgn:"))
+            .and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok());
+        // The lowest bit is that of SIGHUP.
+        if ignored.is_some_and(|mask| mask & 1 == 0) {
+            signal(SignalKind::hangup())?.recv().await;
+            return Ok(());
+        }
+    }
+    std::future::pending().await
 }

@@ -212,15 +212,17 @@ pub(super) async fn run(
     say(out, &(cut(&format!("{broker} at {target}"), 120) + "\n"))?;
     let restart: Option<Control> = arguments.restart.clone().map(Control::command);
     let fuzzer = Fuzzer::new(Broker::new(&target, arguments.timeout_factor, restart).await);
+    let fuzzing = async {
+        let status = fuzz(arguments, &turns, &target, &fuzzer, out).await;
+        fuzzer.broker.sweep().await;
+        status
+    };
     let status: Result<ExitCode, Complaint> = tokio::select! {
-        status = fuzz(arguments, &turns, &target, &fuzzer, out) => status,
+        status = fuzzing => status,
         complaint = interrupt(&fuzzer.interrupted) => Err(complaint),
     };
-    if fuzzer.broker.has_leftovers.get() {
-        say(
-            out,
-            "A clean-up failed. Queues and exchanges whose names begin with `fuzz.` may be left.\n",
-        )?;
+    if let Some(warning) = fuzzer.broker.warning() {
+        say(out, &warning)?;
     }
     status
 }

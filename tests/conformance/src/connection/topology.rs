@@ -132,6 +132,23 @@ impl Connection {
         }
     }
 
+    /// Whether a message is ready in the queue before the time is up.
+    pub(crate) async fn wait_for_any_message(
+        &mut self,
+        channel: u16,
+        queue: &ShortStr<'_>,
+    ) -> Result<bool, Failure> {
+        let deadline = Instant::now() + self.patience();
+        while self.message_count(channel, queue).await? == 0 {
+            if Instant::now() >= deadline {
+                self.usage().miscounted(0);
+                return Ok(false);
+            }
+            sleep(AGAIN).await;
+        }
+        Ok(true)
+    }
+
     /// As [`ensure_eq`], for the message count of queue.declare-ok. If that is wrong anyway, its own rule is to blame.
     pub(crate) fn ensure_count(
         &self,

@@ -9,12 +9,13 @@ use tokio::sync::{RwLock, RwLockReadGuard};
 use tokio::time::{sleep, timeout};
 
 use crate::connection::Connection;
-use crate::context::Context;
+use crate::context::{Context, PREFIX};
 use crate::control::Control;
+use crate::leftovers::{Leftovers, delete};
 use crate::record::Leftover;
 use crate::target::Target;
 use crate::wire::Chop;
-use crate::{Failure, preflight, runner};
+use crate::{Failure, preflight};
 
 /// How long a broker may be silent when it owes something.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
@@ -52,8 +53,8 @@ pub(crate) struct Broker<'a> {
     /// A conversation has waited in vain since the last lease.
     pub(super) was_silent: Cell<bool>,
     pub(crate) restarts: Cell<u64>,
-    /// A clean-up has failed.
-    pub(crate) has_leftovers: Cell<bool>,
+    /// What a clean-up has failed to delete.
+    leftovers: Leftovers,
 }
 
 impl<'a> Broker<'a> {
@@ -72,7 +73,7 @@ impl<'a> Broker<'a> {
                 .is_none(),
             was_silent: Cell::new(false),
             restarts: Cell::new(0),
-            has_leftovers: Cell::new(false),
+            leftovers: Leftovers::default(),
         }
     }
 
@@ -155,20 +156,34 @@ impl<'a> Broker<'a> {
     }
 
     pub(super) async fn clean_up(&self, leftovers: &[Leftover]) {
-        let delete = async |connection: &mut Connection| {
-            let mut deleted: Result<(), Failure> = Ok(());
-            for leftover in leftovers {
-                deleted = deleted.and(runner::delete(connection, leftover).await);
-            }
-            deleted
-        };
-        if !leftovers.is_empty() && self.on_channel(delete).await.is_none() {
-            self.has_leftovers.set(true);
+        if leftovers.is_empty() {
+            return;
         }
+        self.leftovers.add(leftovers);
+        let delete_all = async |connection: &mut Connection| {
+            for leftover in leftovers {
+                if delete(connection, leftover).await.is_ok() {
+                    self.leftovers.remove(leftover);
+                }
+            }
+            Ok(())
+        };
+        self.on_channel(delete_all).await;
+    }
+
+    /// Tries once more to delete what the clean-ups have left.
+    pub(crate) async fn sweep(&self) {
+        let context: Context = preflight::context(self.target, self.timeout_factor, Chop::Nothing);
+        self.leftovers.sweep(&context, |_| true).await;
+    }
+
+    /// The lines that name what could not be deleted.
+    pub(crate) fn warning(&self) -> Option<String> {
+        self.leftovers.warning(&format!("{PREFIX}.fuzz."))
     }
 }
 
 /// What the names of one conversation begin with.
 pub(super) fn new_prefix() -> String {
-    format!("fuzz.{:08x}", rand::random::<u32>())
+    format!("{PREFIX}.fuzz.{:08x}", rand::random::<u32>())
 }

@@ -6,6 +6,11 @@ use std::str::FromStr;
 
 use amqp_codec::conversation::{self, Feature};
 
+/// RabbitMQ 4.3 refuses shared queues that are not durable. Without basic.qos, the client's round
+/// trip is a question about `amq.direct`, to which the user may have no rights.
+const NEVER_THINNED_OUT: [Feature; 3] =
+    [Feature::DurableQueues, Feature::Prefetch, Feature::Restarts];
+
 /// Its text is `FEATURES:CHOICES` in hexadecimal digits, with a bit for each of [`Feature::ALL`].
 /// The choices alone stand for [`Feature::BASIC`].
 #[derive(Debug, Clone)]
@@ -27,10 +32,7 @@ impl Case {
     pub(crate) fn thin_out(&mut self) {
         // No step reaches the last choices.
         for (feature, choice) in Feature::ALL.iter().zip(self.choices.iter().rev()) {
-            // RabbitMQ 4.3 refuses shared queues that are not durable.
-            if choice.is_multiple_of(2)
-                && ![Feature::DurableQueues, Feature::Restarts].contains(feature)
-            {
+            if choice.is_multiple_of(2) && !NEVER_THINNED_OUT.contains(feature) {
                 self.features.retain(|kept| kept != feature);
             }
         }

@@ -77,7 +77,6 @@ fn methods(feature: Feature, name: &Name) -> Option<Vec<Method<'static>>> {
             method!(exchange::Delete { exchange: name }),
         ]
     };
-    let direct: Name = short!("amq.direct");
     Some(match feature {
         Feature::Transactions => vec![
             tx::Select {}.into(),
@@ -120,14 +119,18 @@ fn methods(feature: Feature, name: &Name) -> Option<Vec<Method<'static>>> {
         Feature::Purge => vec![declare, method!(queue::Purge { queue: name })],
         Feature::Unbind => vec![
             declare,
+            method!(exchange::Declare {
+                exchange: name,
+                kind: short!("direct")
+            }),
             method!(queue::Bind {
                 queue: name,
-                exchange: direct,
+                exchange: name,
                 routing_key: name
             }),
             method!(queue::Unbind {
                 queue: name,
-                exchange: direct,
+                exchange: name,
                 routing_key: name
             }),
         ],

@@ -142,6 +142,7 @@ impl Run {
             chop,
             self.options.timeout_factor,
         )
+        .hurting(self.options.hurt)
     }
 
     /// Deletes what could not be deleted when the broker was lost. It may be gone by now.

@@ -38,7 +38,7 @@ use progress::Progress;
 use teardown::TeardownDefects;
 
 pub use case::PANIC;
-pub(crate) use teardown::{Action, delete};
+pub(crate) use teardown::Action;
 
 /// What is [found](CheckResult::found) of checks that were not run because the broker did not come back.
 pub const BROKER_GONE: &str = "the broker went away";
@@ -161,6 +161,7 @@ pub(crate) async fn run_and_learn(
         run.all(&mut hurting, 1, &mut progress).await;
         run.each_alone(&mut last, &mut progress).await;
         run.all(&mut others, 1, &mut progress).await;
+        run.sweep().await;
     };
     LocalSet::new().run_until(all).await;
     for case in others.into_iter().chain(hurting).chain(last) {

@@ -5,10 +5,11 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::io::{self, Write as _};
 use std::rc::Rc;
 use std::time::Duration;
 
-use amqp_codec::{Method, ReplyCode, basic, channel, exchange, queue};
+use amqp_codec::basic;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
@@ -17,12 +18,13 @@ use crate::basics::{self, Defect};
 use crate::check::Source::Spec;
 use crate::check::{Check, check};
 use crate::connection::{BRIEF, Connection};
+use crate::context::{Context, PREFIX};
 use crate::ending::{Ended, Ending};
 use crate::event::SILENCE;
 use crate::failure::{Failure, TIMEOUT};
 use crate::incident::Lost;
+use crate::leftovers::{Leftovers, delete};
 use crate::record::{Leftover, Record};
-use crate::verify;
 use crate::wire::{Chop, Wire};
 
 /// How long an answer may take. A whole action may take twice that.
@@ -105,6 +107,8 @@ pub(super) struct TeardownDefects {
     fatal: RefCell<BTreeSet<(Action, bool)>>,
     /// Connections that are not closed before the run ends, because the broker would not survive that.
     kept: RefCell<Vec<Wire>>,
+    /// What no teardown has deleted so far.
+    leftovers: Leftovers,
 }
 
 impl TeardownDefects {
@@ -115,6 +119,30 @@ impl TeardownDefects {
                 .insert((fault.action, fault.consumers));
         } else if is_silence(&fault.failure) {
             self.silent.borrow_mut().insert(fault.action);
+        }
+    }
+}
+
+impl Run {
+    /// Deletes what the teardowns have left, and names on standard error what stays even so.
+    pub(super) async fn sweep(&self) {
+        let defects: &TeardownDefects = &self.teardown_defects;
+        let is_harmless = |leftover: &Leftover| {
+            let action: Action = match leftover {
+                Leftover::Queue(_) => Action::DeleteQueues,
+                Leftover::Exchange(_) => Action::DeleteExchanges,
+            };
+            !(self.defects(false).borrow().contains_key(action.basic())
+                || defects.silent.borrow().contains(&action)
+                || defects.fatal.borrow().contains(&(action, false)))
+        };
+        let record: Rc<Record> = Rc::new(Record::new(Rc::clone(&self.life)));
+        let context: Context = self.context(&record, Chop::Nothing);
+        defects.leftovers.sweep(&context, is_harmless).await;
+        // They refer to the record, which would keep them open.
+        record.open.take();
+        if let Some(warning) = defects.leftovers.warning(&format!("{PREFIX}.{}.", self.id)) {
+            let _ = write!(io::stderr(), "{warning}");
         }
     }
 }
@@ -150,6 +178,9 @@ pub(super) struct TornDown {
 impl<'a> Teardown<'a> {
     pub(super) fn new(run: &'a Run, record: &'a Rc<Record>, failure: Option<&Failure>) -> Self {
         let consumes = |wire: &Wire| !record.usage.consumers(wire.number).is_empty();
+        run.teardown_defects
+            .leftovers
+            .add(&record.leftovers.borrow());
         Self {
             run,
             record,
@@ -314,11 +345,13 @@ impl<'a> Teardown<'a> {
         let mut deleted = Ok(());
         for leftover in self.leftovers(action) {
             match delete(&mut connection, &leftover).await {
-                Ok(()) => self
-                    .record
-                    .leftovers
-                    .borrow_mut()
-                    .retain(|it| *it != leftover),
+                Ok(()) => {
+                    self.run.teardown_defects.leftovers.remove(&leftover);
+                    self.record
+                        .leftovers
+                        .borrow_mut()
+                        .retain(|it| *it != leftover);
+                }
                 Err(failure) => {
                     if is_silence(&failure) {
                         connection.set_patience(self.patience() / BRIEF);
@@ -360,51 +393,4 @@ async fn cancel(
         connection.skip_to::<basic::CancelOk>(channel).await?;
     }
     Ok(())
-}
-
-/// Deletes it on channel 1.
-pub(crate) async fn delete(
-    connection: &mut Connection,
-    leftover: &Leftover,
-) -> Result<(), Failure> {
-    let expected = match leftover.clone() {
-        Leftover::Queue(queue) => {
-            connection
-                .send(
-                    1,
-                    queue::Delete {
-                        queue,
-                        ..Default::default()
-                    },
-                )
-                .await?;
-            "queue.delete-ok"
-        }
-        Leftover::Exchange(exchange) => {
-            connection
-                .send(
-                    1,
-                    exchange::Delete {
-                        exchange,
-                        ..Default::default()
-                    },
-                )
-                .await?;
-            "exchange.delete-ok"
-        }
-    };
-    let event = connection.next_on(1).await;
-    if let Some(Method::QueueDeleteOk(_) | Method::ExchangeDeleteOk(_)) = event.method() {
-        return Ok(());
-    }
-    if event.typed::<channel::Close>().is_some() {
-        connection.send(1, channel::CloseOk {}).await?;
-        // If this fails, the next request shows it.
-        let _ = connection.open_channel(1).await;
-    }
-    // The check may have deleted it, or never declared it.
-    let missing = verify::channel_error(&event, 1, &ReplyCode::NOT_FOUND.into());
-    missing
-        .map(drop)
-        .map_err(|_| Failure::unexpected(expected, &event))
 }

@@ -6,6 +6,7 @@ mod clients;
 mod documents;
 mod fuzz;
 mod lost;
+mod neighbours;
 mod other_brokers;
 mod program;
 mod reports;

@@ -12,6 +12,7 @@ use std::sync::LazyLock;
 use serde::Deserialize;
 
 use crate::check::Builder;
+use crate::edition::Change;
 use crate::harm::Harm;
 use crate::{Check, check};
 use script::Script;
@@ -45,6 +46,8 @@ struct Entry {
     harm: Option<Harm>,
     /// The edition that added it, if that is later than [`FIRST_EDITION`].
     since: Option<u32>,
+    /// The last edition in which it may judge a broker differently than before.
+    changed: Option<u32>,
     steps: Script,
 }
 
@@ -54,6 +57,7 @@ struct Case {
     kind: &'static str,
     sends: String,
     expects: String,
+    change: Option<Change>,
     entry: &'static Entry,
 }
 
@@ -72,6 +76,10 @@ static CASES: LazyLock<Vec<Case>> = LazyLock::new(|| {
             kind,
             sends: entry.steps.sends(),
             expects: entry.steps.expects(),
+            change: entry.changed.map(|edition| Change {
+                edition,
+                like: None,
+            }),
             entry,
         })
     });
@@ -86,6 +94,7 @@ pub(super) fn checks() -> Vec<Check> {
             .rabbitmq(&case.entry.document, &case.entry.rule)
             .sends(&case.sends)
             .expects(&case.expects)
+            .changed(case.change.as_slice())
             .since(case.entry.since.unwrap_or(FIRST_EDITION));
         if let Some(harm) = case.entry.harm {
             builder = builder.harm(harm);

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::message::{self, Message};
 use super::script::{NOTHING, OK, Script, Step, Verb};
-use crate::checks::steps::unless_none_is_transient;
+use crate::checks::steps::{dead_end, defaults_to_quorum, lacks_rights, unless_none_is_transient};
 use crate::connection::Confirm;
 use crate::event::{Event, SILENCE};
 use crate::{Connection, Context, Failure, verify};
@@ -44,7 +44,7 @@ pub(super) async fn play(cx: &Context, kind: &str, script: &Script) -> Result<()
                 (failure.found.clone(), Some(failure))
             }
         };
-        if result != step.expected && !excused(cx, step, refusal.as_ref()).await {
+        if result != step.expected && !excused(cx, kind, step, refusal.as_ref()).await {
             expected.push(format!("{} -> {}", step.label, step.expected));
             found.push(format!("{} -> {result}", step.label));
             if let Some(refusal) = refusal {
@@ -69,13 +69,16 @@ pub(super) async fn play(cx: &Context, kind: &str, script: &Script) -> Result<()
 }
 
 /// A broker without transient queues may refuse one in its own way, where the script expects a refusal.
-async fn excused(cx: &Context, step: &Step, refusal: Option<&Failure>) -> bool {
+/// The user's rights and the default queue type are the operator's choice.
+async fn excused(cx: &Context, kind: &str, step: &Step, refusal: Option<&Failure>) -> bool {
     match refusal {
         Some(refusal) if step.has("transient") && step.expected != OK => {
             unless_none_is_transient(cx, Err(refusal.clone()))
                 .await
                 .is_ok()
         }
+        Some(refusal) if step.has("unnamed") => lacks_rights(cx, refusal),
+        None if step.has("untyped") && kind == "quorum" => defaults_to_quorum(cx).await,
         _ => false,
     }
 }
@@ -236,6 +239,12 @@ impl Player<'_> {
             let arguments = &mut declare.arguments;
             arguments.insert("x-dead-letter-exchange", "")?;
             arguments.insert("x-dead-letter-routing-key", dead)?;
+        }
+        if step.has("dead-end") {
+            let exchange = dead_end(self.cx, &mut self.client, MAIN).await?;
+            declare
+                .arguments
+                .insert("x-dead-letter-exchange", exchange)?;
         }
         if !step.has("unnamed") {
             return self.call::<queue::DeclareOk>(declare).await.map(drop);

@@ -18,8 +18,8 @@
 //! | `wait MILLISECONDS` | sends nothing for that long | |
 //! | `time-out` | waits for a consumer timeout; without one the check ends as informational | the broker's method |
 //!
-//! - The flags of a declaration are `transient`, `exclusive`, `auto-delete`, `unnamed`, `untyped` (no `x-queue-type`)
-//!   and `dead-letters` (they go to where `dead` reads them).
+//! - The flags of a declaration are `transient`, `exclusive`, `auto-delete`, `unnamed`, `untyped` (no `x-queue-type`),
+//!   `dead-letters` (they go to where `dead` reads them) and `dead-end` (they go to an exchange without bindings).
 //! - An argument is `KEY=VALUE`. A value is an integer, `true`, `false`, `@SECONDS` for a timestamp, `[a,b]` for an
 //!   array of strings, or a string, in quotes if it looks like one of the others.
 //! - Properties are `priority=N` and `expiration=N`. Any other key is a header.
