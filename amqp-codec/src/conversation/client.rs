@@ -35,6 +35,7 @@ use crate::{
 };
 
 const STEPS: usize = 200;
+const DEFAULT_PREFIX: &str = "fuzz";
 
 pub(super) struct Client {
     pub(super) login: LongStr<'static>,
@@ -109,7 +110,7 @@ impl Client {
             login: "\0guest\0guest".into(),
             user: Some(short!("guest")),
             virtual_host: short!("/"),
-            prefix: "fuzz".into(),
+            prefix: DEFAULT_PREFIX.into(),
             has_queues: true,
             leftovers: Vec::new(),
             features: features.into(),

@@ -103,6 +103,9 @@ impl Peer {
     /// Sets what a client's names begin with, in place of `fuzz`. Two clients with the same choices
     /// need different prefixes to use one virtual host at the same time. A prefix of more than 100
     /// bytes ends the conversation with a failure.
+    ///
+    /// With a prefix of its own, the client reaches no queue of anybody else. With `fuzz` it also
+    /// publishes to the default exchange with keys such as `a`.
     #[must_use]
     pub fn name_prefix(mut self, prefix: &str) -> Self {
         match &mut self.side {

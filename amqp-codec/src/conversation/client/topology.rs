@@ -2,9 +2,9 @@
 
 use alloc::vec::Vec;
 
-use super::Client;
 use super::ending::{delete_exchange, delete_queue};
 use super::routes::{Kind, Name};
+use super::{Client, DEFAULT_PREFIX};
 use crate::conversation::feature::Feature;
 use crate::conversation::network::{ChannelId, Network};
 use crate::observer::PublishState;
@@ -234,8 +234,9 @@ impl Client {
             true => super::name("Größe.".repeat(32)),
             false => self.choices.of([short!("a"), short!("a.b"), short!("")]),
         };
-        // On the default exchange the key names a queue, and somebody else may have that one.
-        match exchange.is_empty() && !key.is_empty() {
+        // On the default exchange the key names a queue, and somebody else may have that one. A
+        // client with the default prefix shares no virtual host, and saved choices rely on its bytes.
+        match exchange.is_empty() && !key.is_empty() && self.prefix != DEFAULT_PREFIX {
             true => (
                 exchange,
                 super::name(format_args!("{}.no.{key}", self.prefix)),
