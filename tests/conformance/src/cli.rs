@@ -1,5 +1,6 @@
 //! The command line.
 
+mod advice;
 mod client;
 mod common;
 mod fuzz;
@@ -23,7 +24,7 @@ use crate::input;
 use crate::preflight::preflight;
 use crate::report::{self, CheckResult, Report};
 use crate::runner::{self, BROKER_GONE, Options, UNDER_WAY};
-use crate::target::{Target, TargetError};
+use crate::target::{Target, TargetError, Unusable};
 
 use common::{Common, Plan, interrupt, prepare_files, write_files};
 use progress::Progress;
@@ -35,7 +36,7 @@ const PASSWORD: &str = "AMQP_CONFORMANCE_PASSWORD";
 ///
 /// Exit status: 0 if every check passed, or deviates as the profile knows; 1 if not, if the broker was lost for a while and
 /// no check is known to cause that, or if the run was interrupted; 2 for wrong arguments and files that cannot be read or
-/// written; 3 if there is no broker to check (nobody listens, something else does, the user is refused), or it went away
+/// written; 3 if there is no broker to check (nobody listens, something else does, the user is refused, it has an alarm), or it went away
 /// for good. Ctrl-C and SIGTERM let the checks that run clean up after themselves; a second one ends at once.
 #[derive(Debug, Parser)]
 #[command(version, args_conflicts_with_subcommands = true)]
@@ -88,6 +89,7 @@ enum Command {
 #[derive(Debug, Args)]
 struct RunArguments {
     /// The broker. Without a password in the URL, it is that in the variable AMQP_CONFORMANCE_PASSWORD, or guest.
+    /// amqps takes the parameters cacertfile, certfile, keyfile, verify and server_name_indication.
     #[arg(
         long,
         value_name = "URL",
@@ -305,7 +307,7 @@ async fn check(
 
 fn target(url: &str) -> Result<Target, Complaint> {
     Target::parse_with(url, std::env::var(PASSWORD).ok()).map_err(|error| match error {
-        TargetError::Host { .. } => Complaint::unfit(error),
+        Unusable::Target(TargetError::Host { .. }) => Complaint::unfit(error),
         error => Complaint::usage(error),
     })
 }

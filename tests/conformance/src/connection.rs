@@ -104,6 +104,16 @@ impl Connection {
         &self.record.usage
     }
 
+    /// Whether the broker has refused something of this check because a limit is reached.
+    pub(crate) fn met_a_limit(&self) -> bool {
+        self.record.limit.borrow().is_some()
+    }
+
+    /// The broker's reason, while it blocks a connection of this check.
+    pub(crate) fn alarm(&self) -> Option<String> {
+        self.record.alarm.borrow().clone()
+    }
+
     /// How many publishes of this channel wait for a confirm or a commit.
     pub(crate) fn open_publishes(&self, channel: u16) -> usize {
         self.record
@@ -204,7 +214,8 @@ impl Connection {
         self.wire().half_close().await;
     }
 
-    /// Ends the connection with a TCP reset.
+    /// Ends the connection with a TCP reset. That needs bare TCP: over TLS the connection only
+    /// ends, and the check counts as skipped.
     pub fn reset(mut self) {
         if let Some(wire) = self.wire.take() {
             wire.reset();

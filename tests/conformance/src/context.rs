@@ -76,7 +76,7 @@ impl Context {
     pub async fn connect(&self) -> Result<Connection, Failure> {
         let patience = self.scaled(PATIENCE);
         let record = Rc::clone(&self.record);
-        let wire = Wire::connect(self.target.address(), patience, self.chop, record).await?;
+        let wire = Wire::connect(&self.target, patience, self.chop, record).await?;
         Ok(Connection::new(wire, Rc::clone(&self.record)))
     }
 

@@ -13,6 +13,7 @@ use crate::failure::Failure;
 use crate::incident::Lost;
 use crate::record::{Life, Record};
 use crate::target::Target;
+use crate::tls::MAY_WANT_CERTIFICATE;
 use crate::wire::Chop;
 
 /// The broker's name for itself.
@@ -40,7 +41,7 @@ pub enum Unfit {
     )]
     Http(String),
     /// A TLS server.
-    #[error("whoever listens there speaks TLS: the checks need the port without it, usually 5672")]
+    #[error("whoever listens there speaks TLS: begin the URL with amqps://")]
     Tls,
     /// Another protocol of the family.
     #[error("the broker does not speak AMQP 0-9-1, it offers {0}")]
@@ -95,19 +96,43 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// Opens a connection and does once what every check does.
 ///
 /// # Errors
-/// There is no broker, or none that lets us.
+/// There is no broker, or none that lets us. One that has an alarm is [`Unfit::Stuck`].
 pub async fn preflight(target: &Target, timeout_factor: f64) -> Result<Broker, Unfit> {
     let context = context(target, timeout_factor, Chop::Nothing);
     let patience = PATIENCE.mul_f64(timeout_factor);
     let mut connection = connect(&context, patience).await?;
-    let start = greet(&context, &mut connection, patience).await?;
+    let start = greet(&context, &mut connection, patience)
+        .await
+        .map_err(|unfit| match unfit {
+            // In TLS 1.3, the client's handshake is over before its certificate is judged.
+            Unfit::Hangs if target.has_tls() => Unfit::NoConnection(format!(
+                "it ends right after the TLS handshake{MAY_WANT_CERTIFICATE}"
+            )),
+            unfit => unfit,
+        })?;
     log_in(target, &context, &mut connection).await?;
     // A broker that cannot do it, or cannot close in order, is what the checks are for.
     // Each step has its patience; a broker that never comes to the end of one has not more than all together.
     let served = timeout(4 * patience, serve(&context, &mut connection)).await;
+    if !matches!(served, Ok(Ok(())))
+        && let Some(reason) = connection.alarm()
+    {
+        return Err(Unfit::Stuck {
+            step: "a publish",
+            failure: format!(
+                "it has an alarm ({reason}), and blocks all publishers until that is cleared"
+            ),
+        });
+    }
     if let Ok(Err(failure)) = served
         && let Some(found) = refusal(&failure)
     {
+        if connection.met_a_limit() {
+            return Err(Unfit::Stuck {
+                step: "opening a channel",
+                failure: found,
+            });
+        }
         return Err(Unfit::Rights {
             vhost: target.vhost.to_string(),
             user: target.user.clone(),
@@ -133,7 +158,10 @@ pub(crate) async fn lost(target: &Target, timeout_factor: f64, served: bool) -> 
             true => Lost::WentDown,
             false => Lost::StoppedServing,
         };
-        connection.handshake(&context.login()).await.map_err(lost)?;
+        match connection.handshake(&context.login()).await {
+            Err(_) if connection.met_a_limit() => return Ok(connection),
+            opened => opened.map_err(lost)?,
+        };
         if served
             && let Err(failure) = serve(&context, &mut connection).await
             && failure.may_be_the_end()

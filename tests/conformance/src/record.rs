@@ -15,6 +15,7 @@ use crate::ending::{Ended, Ending};
 use crate::event::Event;
 use crate::extension::Trials;
 use crate::failure::{Failure, ensure};
+use crate::limit;
 use crate::transcript::Transcript;
 use crate::watch::{Watch, broken};
 use crate::wire::Wire;
@@ -36,6 +37,12 @@ pub(crate) struct Record {
     flooded: Cell<bool>,
     /// The check has waited in vain for a message that every broker has to keep.
     pub(crate) lost_a_message: Cell<bool>,
+    /// The check has asked for something that cannot be done over TLS.
+    pub(crate) needs_bare_tcp: Cell<bool>,
+    /// The broker's text, if it has refused something because a limit is reached.
+    pub(crate) limit: RefCell<Option<String>>,
+    /// The broker's reason, while it blocks a connection.
+    pub(crate) alarm: RefCell<Option<String>>,
     /// From the properties of the broker.
     pub(crate) capabilities: RefCell<Table<'static>>,
     endings: RefCell<Vec<Ended>>,
@@ -83,6 +90,9 @@ impl Record {
             reached: Cell::new(false),
             flooded: Cell::new(false),
             lost_a_message: Cell::new(false),
+            needs_bare_tcp: Cell::new(false),
+            limit: RefCell::default(),
+            alarm: RefCell::default(),
             capabilities: RefCell::default(),
             endings: RefCell::default(),
             observed: RefCell::default(),
@@ -136,7 +146,18 @@ impl Record {
                     self.capabilities
                         .replace(announced.unwrap_or_default().into_owned());
                 }
-                Some(method) => self.usage.passes(connection, frame.channel, &method),
+                Some(Method::ConnectionBlocked(blocked)) => {
+                    self.alarm.replace(Some(blocked.reason.to_string()));
+                }
+                Some(Method::ConnectionUnblocked(_)) => {
+                    self.alarm.take();
+                }
+                Some(method) => {
+                    if let Some(text) = limit::reached(&method) {
+                        self.limit.borrow_mut().get_or_insert(text);
+                    }
+                    self.usage.passes(connection, frame.channel, &method);
+                }
                 None => {}
             }
         }

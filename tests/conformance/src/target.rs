@@ -1,17 +1,22 @@
 //! Where the broker is, and who asks it.
 
+use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::sync::Arc;
 
 use amqp_codec::ShortStr;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use url::{Host, Position, Url};
 
 use crate::connection::Login;
+use crate::stream::Stream;
+use crate::tls::{Tls, TlsError};
 
 /// Where the broker is, and who asks it.
 #[derive(Clone)]
 pub struct Target {
     address: SocketAddr,
+    tls: Option<Arc<Tls>>,
     /// As it was given: host and port.
     pub(crate) shown: String,
     pub(crate) user: String,
@@ -25,13 +30,11 @@ pub enum TargetError {
     /// No URL.
     #[error("not a URL: {0}")]
     Url(#[from] url::ParseError),
-    /// `amqps`.
-    #[error(
-        "amqps is not spoken here: the checks need every byte in their hands; aim at the port without TLS"
-    )]
+    /// The parameters of an `amqps` URL are wrong, or the files that they name.
+    #[error("the TLS parameters of the URL, or the files that they name, cannot be used")]
     Tls,
     /// Some other scheme.
-    #[error("the scheme is {0}, not amqp")]
+    #[error("the scheme is {0}, not amqp or amqps")]
     Scheme(String),
     /// Not UTF-8 when percent-decoded.
     #[error("the {0} is not UTF-8")]
@@ -51,24 +54,48 @@ pub enum TargetError {
     },
 }
 
+/// A [`TargetError`], with the details for which its variant `Tls` has no room.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Unusable {
+    #[error(transparent)]
+    Target(#[from] TargetError),
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+}
+
 impl Target {
     /// Takes `amqp://user:password@host:port/vhost` apart, with RabbitMQ's defaults for what is missing: guest, guest,
     /// localhost, 5672, `/`.
     ///
+    /// `amqps` has the port 5671, and the parameters `cacertfile`, `certfile`, `keyfile`, `verify`
+    /// and `server_name_indication`. Their files are in PEM, and are read by this call.
+    ///
     /// # Errors
     /// It is no such URL, or its host has no address.
     pub fn parse(url: &str) -> Result<Self, TargetError> {
-        Self::parse_with(url, None)
+        Self::parse_with(url, None).map_err(|error| match error {
+            Unusable::Target(error) => error,
+            Unusable::Tls(_) => TargetError::Tls,
+        })
     }
 
     /// As [`parse`](Self::parse), with the password for a URL that has none.
-    pub(crate) fn parse_with(url: &str, password: Option<String>) -> Result<Self, TargetError> {
-        let url = Url::parse(url)?;
-        match url.scheme() {
-            "amqp" => {}
-            "amqps" => return Err(TargetError::Tls),
-            other => return Err(TargetError::Scheme(other.to_owned())),
+    pub(crate) fn parse_with(url: &str, password: Option<String>) -> Result<Self, Unusable> {
+        let url = Url::parse(url).map_err(TargetError::Url)?;
+        let mut target: Self = Self::without_tls(&url, password)?;
+        if url.scheme() == "amqps" {
+            let (host, _) = target.shown.rsplit_once(':').unwrap_or_default();
+            target.tls = Some(Arc::new(Tls::new(host, url.query().unwrap_or_default())?));
         }
+        Ok(target)
+    }
+
+    fn without_tls(url: &Url, password: Option<String>) -> Result<Self, TargetError> {
+        let default_port: u16 = match url.scheme() {
+            "amqp" => 5672,
+            "amqps" => 5671,
+            other => return Err(TargetError::Scheme(other.to_owned())),
+        };
         // An unescaped character or a wrong separator puts a password into the host or the path.
         let may_be_secret: bool = url[Position::BeforeHost..].contains('@')
             || url[Position::BeforeHost..Position::AfterPath].contains(['=', '&', ';']);
@@ -98,7 +125,7 @@ impl Target {
         };
         let vhost =
             ShortStr::try_from(vhost.clone()).map_err(|_| TargetError::Vhost(quote(&vhost)))?;
-        let port = url.port().unwrap_or(5672);
+        let port = url.port().unwrap_or(default_port);
         let host = match url.host() {
             None => "localhost".to_owned(),
             Some(Host::Ipv6(address)) => address.to_string(),
@@ -115,6 +142,7 @@ impl Target {
             .ok_or_else(|| no_address("none".to_owned()))?;
         Ok(Self {
             address,
+            tls: None,
             shown: format!("{host}:{port}"),
             user,
             password,
@@ -127,6 +155,15 @@ impl Target {
         self.address
     }
 
+    pub(crate) fn has_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    /// A connection on which nothing of AMQP has been said. The caller bounds the time.
+    pub(crate) async fn connect(&self) -> io::Result<Stream> {
+        Stream::connect(self.address, self.tls.as_deref()).await
+    }
+
     /// The URL without the password.
     pub(crate) fn url(&self) -> String {
         const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
@@ -137,10 +174,13 @@ impl Target {
             host.to_owned()
         };
         let user = percent_encode(self.user.as_bytes(), RESERVED);
-        format!(
-            "amqp://{user}@{host}:{port}/{}",
-            percent_encode(self.vhost.as_bytes(), RESERVED)
-        )
+        let vhost = percent_encode(self.vhost.as_bytes(), RESERVED);
+        let rest: String = format!("{user}@{host}:{port}/{vhost}");
+        match &self.tls {
+            None => format!("amqp://{rest}"),
+            Some(tls) if tls.query.is_empty() => format!("amqps://{rest}"),
+            Some(tls) => format!("amqps://{rest}?{}", tls.query),
+        }
     }
 
     pub(crate) fn has_default_password(&self) -> bool {
@@ -200,6 +240,13 @@ mod tests {
                 "/x/",
             ),
             ("amqp://a@[::1]:1/%2f", "[::1]:1", "a", "guest", "/"),
+            (
+                "amqps://[::1]?verify=verify_none",
+                "[::1]:5671",
+                "guest",
+                "guest",
+                "/",
+            ),
         ] {
             let expected = [address, user, password, vhost].map(str::to_owned);
             assert_eq!(<[String; 4]>::from(parsed(url)), expected, "{url}");
@@ -213,7 +260,10 @@ mod tests {
     fn what_is_no_target() {
         let error = |url: &str| Target::parse(url).expect_err(url);
         assert!(matches!(error("127.0.0.1:5672"), TargetError::Url(_)));
-        assert!(matches!(error("amqps://127.0.0.1"), TargetError::Tls));
+        assert!(matches!(
+            error("amqps://127.0.0.1?verify=no"),
+            TargetError::Tls
+        ));
         assert!(matches!(
             error("amqp+ssl://127.0.0.1"),
             TargetError::Scheme(_)
@@ -228,6 +278,12 @@ mod tests {
         ));
         let long = format!("amqp://127.0.0.1/{}", "v".repeat(256));
         assert!(matches!(error(&long), TargetError::Vhost(_)));
+    }
+
+    #[test]
+    fn a_target_keeps_its_auto_traits() {
+        fn has<T: Send + Sync + Unpin + std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
+        has::<Target>();
     }
 
     #[test]

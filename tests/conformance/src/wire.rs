@@ -1,6 +1,6 @@
 //! The transport: bytes out, whole or in pieces, and events in. It knows no dialogue.
 
-use std::net::SocketAddr;
+use std::io::ErrorKind;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -8,17 +8,18 @@ use amqp_codec::{Limits, OwnedFrame};
 use amqp_wire::Framed;
 use bytes::Bytes;
 use tokio::io::AsyncWriteExt as _;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::event::Event;
 use crate::failure::{Failure, NO_CONNECTION, NOT_READ, REFUSED};
 use crate::record::{INPUT_MAX_MIB, Record};
+use crate::stream::Stream;
+use crate::target::Target;
 
 /// A framed connection of which every byte is in the check's hands.
 #[derive(Debug)]
 pub(crate) struct Wire {
-    framed: Framed<TcpStream>,
+    framed: Framed<Stream>,
     pub(crate) patience: Duration,
     chop: Chop,
     /// How many times something was sent.
@@ -47,7 +48,7 @@ const ASIDE: usize = 10_000;
 
 impl Wire {
     pub(crate) async fn connect(
-        address: SocketAddr,
+        target: &Target,
         patience: Duration,
         chop: Chop,
         record: Rc<Record>,
@@ -57,15 +58,15 @@ impl Wire {
             record.note(number, &format!("cannot connect: {detail}"));
             Err(Failure::new("a TCP connection", found).detail(detail))
         };
-        let stream = match timeout(patience, TcpStream::connect(address)).await {
+        let stream = match timeout(patience, target.connect()).await {
             Ok(Ok(stream)) => stream,
+            // Somebody listens, but TLS fails.
+            Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => {
+                return failed(NO_CONNECTION, error.to_string());
+            }
             Ok(Err(error)) => return failed(REFUSED, error.to_string()),
             Err(_) => return failed(NO_CONNECTION, format!("within {patience:?}")),
         };
-        // Without it the kernel would put the pieces together again.
-        if let Err(error) = stream.set_nodelay(true) {
-            return failed(NO_CONNECTION, error.to_string());
-        }
         record.accepted();
         let mut framed = Framed::new(stream, Limits::UNLIMITED);
         framed.aside_max = ASIDE;
@@ -132,14 +133,15 @@ impl Wire {
     pub(crate) async fn half_close(&mut self) {
         self.record.note(self.number, "end of the stream sent");
         // It is no failure that the other side is gone already.
-        let _ = self.framed.stream.shutdown().await;
+        let _ = timeout(self.patience, self.framed.stream.shutdown()).await;
     }
 
     /// Ends the connection with a TCP reset.
     pub(crate) fn reset(self) {
-        self.record.note(self.number, "reset");
-        // Where the system refuses, it is an ordinary end.
-        let _ = self.framed.stream.set_zero_linger();
+        match self.framed.stream.reset_on_drop() {
+            true => self.record.note(self.number, "reset"),
+            false => self.record.needs_bare_tcp.set(true),
+        }
     }
 
     /// The next thing that comes, whatever it is, or [`Event::Silence`] when nothing does for this long.

@@ -135,5 +135,13 @@ fn page(arguments: &ClientArguments, report: &Report) -> String {
         .chain(reasons)
         .chain(text::not_run(report))
         .collect();
-    text::page(common, report, &report.broker, &overview, repeat, &notes)
+    text::page(
+        common,
+        report,
+        &report.broker,
+        &overview,
+        repeat,
+        &notes,
+        &[],
+    )
 }

@@ -29,7 +29,8 @@ const CAUSES_MAX: usize = 100;
 #[derive(Debug, Args)]
 pub(super) struct FuzzArguments {
     /// The broker. Without a password in the URL, it is that in the variable
-    /// AMQP_CONFORMANCE_PASSWORD, or guest.
+    /// AMQP_CONFORMANCE_PASSWORD, or guest. amqps takes the parameters cacertfile, certfile,
+    /// keyfile, verify and server_name_indication.
     url: String,
     /// How many conversations to run [default: 1000, or no limit with --seconds]
     #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u64).range(1..))]

@@ -1,9 +1,10 @@
 //! The report for people: the causes on one screen, their details, the table, and the sum.
 
-use super::{Common, PASSWORD, Plan, RunArguments, lost_without_cause};
+use super::{Common, PASSWORD, Plan, RunArguments, advice, lost_without_cause};
 use crate::check::Level;
 use crate::checks;
 use crate::edition;
+use crate::escape;
 use crate::incident::Incident;
 use crate::report::{self, CheckResult, NEWER, Report, text};
 use crate::target::Target;
@@ -28,7 +29,7 @@ pub(super) fn text(
             [
                 it.lost.to_string(),
                 what,
-                repeat_one_by_one(arguments, target),
+                repeat_all(arguments, target, "--jobs=1".to_owned()),
             ]
         });
     let common = &arguments.common;
@@ -44,7 +45,10 @@ pub(super) fn text(
         let capabilities = unannounced.join(", ");
         notes.insert(0, format!("not announced: {capabilities}; the broker has these extensions, but clients that read its capabilities will not use them"));
     }
-    page(common, report, &title, &overview, repeat, &notes)
+    let advice: Vec<String> = advice::lines(report, common.timeout_factor, |option| {
+        repeat_all(arguments, target, option)
+    });
+    page(common, report, &title, &overview, repeat, &notes, &advice)
 }
 
 /// The results that the report shows one by one.
@@ -64,7 +68,8 @@ fn is_shown(common: &Common, result: &CheckResult) -> bool {
     }
 }
 
-/// The whole report, from its first screen to its last notes.
+/// The whole report, from its first screen to its last notes. `advice` is not wrapped, because it
+/// has commands.
 pub(super) fn page(
     common: &Common,
     report: &Report,
@@ -72,6 +77,7 @@ pub(super) fn page(
     overview: &str,
     repeat: impl Fn(&CheckResult) -> String,
     notes: &[String],
+    advice: &[String],
 ) -> String {
     let mut parts = vec![format!("{}\n{overview}", text::cut(title, 120))];
     parts.extend(text::causes_with(shown(common, report), |it| {
@@ -95,13 +101,15 @@ pub(super) fn page(
     }
     parts.extend(newer(report));
     parts.extend(notes.iter().map(|line| text::wrapped(line)));
+    parts.extend(advice.iter().map(|line| escape::line(line)));
     parts.push(text::wrapped(&sum(report)));
     parts.join("\n") + "\n"
 }
 
 /// The checks that are newer than the profile and do not pass, and how to adopt them.
 fn newer(report: &Report) -> Vec<String> {
-    let newer: Vec<_> = report.results.iter().filter(|it| it.is_newer()).collect();
+    let has_run = |result: &&CheckResult| result.is_newer() && !result.is_limited();
+    let newer: Vec<_> = report.results.iter().filter(has_run).collect();
     let Some(reason) = newer.first().and_then(|it| it.reason.as_deref()) else {
         return Vec::new();
     };
@@ -136,6 +144,7 @@ fn notes(arguments: &RunArguments, report: &Report, left_out: usize) -> Vec<Stri
         }
     }
     lines.extend(not_run(report));
+    lines.extend(limited(report));
     if left_out > 0 {
         lines.push(format!(
             "left out: {left_out} checks that hurt a broker which others use; --hurt runs them"
@@ -154,6 +163,24 @@ pub(super) fn not_run(report: &Report) -> impl Iterator<Item = String> {
     reasons.map(|(why, checks)| format!("not run: {checks} checks, for this reason: {why}"))
 }
 
+/// The checks that a limit has kept from running, each with the broker's text.
+fn limited(report: &Report) -> Vec<String> {
+    const SHOWN: usize = 20;
+    let mut lines: Vec<String> = report
+        .not_run()
+        .filter(|result| result.is_limited())
+        .map(|result| {
+            let text: &str = result.detail.as_deref().unwrap_or_default();
+            format!("  {}: {text}", result.label())
+        })
+        .collect();
+    if lines.len() > SHOWN {
+        let more: usize = lines.split_off(SHOWN).len();
+        lines.push(format!("  and {more} more, which --json has"));
+    }
+    lines
+}
+
 fn sum(report: &Report) -> String {
     let against = match &report.profile {
         Some(profile) => format!("the profile {profile}"),
@@ -165,7 +192,10 @@ fn sum(report: &Report) -> String {
         "{} checks against {against} in {:.1} s: {} do not pass",
         report.results.len(),
         report.seconds,
-        report.failures().count() - not_run
+        report
+            .failures()
+            .filter(|result| result.verdict != Verdict::NotRun)
+            .count()
     );
     if not_run > 0 {
         sum.push_str(&format!(", {not_run} were not run"));
@@ -192,9 +222,9 @@ fn repeat(arguments: &RunArguments, plan: &Plan, target: &Target, result: &Check
     command(arguments, target, words)
 }
 
-/// The command that runs the same checks again, one at a time.
-fn repeat_one_by_one(arguments: &RunArguments, target: &Target) -> String {
-    let mut words = vec!["--jobs=1".to_owned()];
+/// The command that runs the same checks again, with one more option.
+fn repeat_all(arguments: &RunArguments, target: &Target, option: String) -> String {
+    let mut words = vec![option];
     words.extend(
         arguments
             .common

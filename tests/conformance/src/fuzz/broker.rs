@@ -4,7 +4,6 @@ use std::cell::Cell;
 use std::io;
 use std::time::Duration;
 
-use tokio::net::TcpStream;
 use tokio::sync::{RwLock, RwLockReadGuard};
 use tokio::time::{sleep, timeout};
 
@@ -13,6 +12,7 @@ use crate::context::{Context, PREFIX};
 use crate::control::Control;
 use crate::leftovers::{Leftovers, delete};
 use crate::record::Leftover;
+use crate::stream::Stream;
 use crate::target::Target;
 use crate::wire::Chop;
 use crate::{Failure, preflight};
@@ -38,6 +38,8 @@ pub(crate) enum Outage {
     NotBack,
     #[error("the broker has stopped serving; with --restart the run would go on")]
     Hangs,
+    #[error("a limit of the broker stops the run ({0}); a lower --jobs needs less")]
+    Limit(String),
 }
 
 /// While a conversation holds this, the broker is not restarted. It tells how the last restart went.
@@ -129,11 +131,8 @@ impl<'a> Broker<'a> {
             .is_some()
     }
 
-    pub(super) async fn connect(&self) -> io::Result<TcpStream> {
-        let connecting = TcpStream::connect(self.target.address());
-        let stream: TcpStream = timeout(self.scaled(PATIENCE), connecting).await??;
-        stream.set_nodelay(true)?;
-        Ok(stream)
+    pub(super) async fn connect(&self) -> io::Result<Stream> {
+        timeout(self.scaled(PATIENCE), self.target.connect()).await?
     }
 
     /// Does some work on channel 1 of a new connection. `None` means that it came to no result.

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use super::broker::{Broker, Lease, Outage, PATIENCE, new_prefix};
 use super::case::Case;
 use super::sockets::Sockets;
+use crate::limit;
 use crate::record::Leftover;
 
 /// How long a conversation may take between restarts, with a broker that is never silent.
@@ -61,6 +62,11 @@ pub(super) async fn play(
     }
     drop(sockets);
     broker.clean_up(&leftovers(&workload)).await;
+    if let Err(failure) = workload.verdict()
+        && let Some(text) = limit::reached_in(&failure.to_string())
+    {
+        return Err(Outage::Limit(text.to_owned()));
+    }
     lease.map(|_| Played {
         verdict: workload.verdict(),
         checked: workload.checked(),

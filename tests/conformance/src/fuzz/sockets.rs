@@ -8,11 +8,14 @@ use std::task::{Context, Poll};
 use amqp_codec::conversation::Workload;
 use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead as _, AsyncWrite as _, AsyncWriteExt as _, ReadBuf, copy, sink};
-use tokio::net::TcpStream;
+
+use crate::stream::Stream;
 
 struct Socket {
-    stream: TcpStream,
+    stream: Stream,
     output: BytesMut,
+    /// TLS may still have some of what was written.
+    needs_flush: bool,
     /// It is dropped once its output is written.
     is_ending: bool,
 }
@@ -21,10 +24,11 @@ struct Socket {
 pub(super) struct Sockets(BTreeMap<usize, Socket>);
 
 impl Sockets {
-    pub(super) fn add(&mut self, connection: usize, stream: TcpStream) {
+    pub(super) fn add(&mut self, connection: usize, stream: Stream) {
         let socket = Socket {
             stream,
             output: BytesMut::new(),
+            needs_flush: false,
             is_ending: false,
         };
         self.0.insert(connection, socket);
@@ -36,18 +40,18 @@ impl Sockets {
         }
     }
 
-    /// Every second connection ends with a reset, which a broker sees as an error.
+    /// Without TLS, every second connection ends with a reset, which a broker sees as an error.
     pub(super) fn disconnect(&mut self, connection: usize) {
         if let Some(socket) = self.0.get_mut(&connection) {
             socket.is_ending = true;
             if connection.is_multiple_of(2) {
-                let _ = socket.stream.set_zero_linger();
+                socket.stream.reset_on_drop();
             }
         }
     }
 
     pub(super) fn has_output(&self) -> bool {
-        self.0.values().any(|socket| !socket.output.is_empty())
+        self.0.values().any(Socket::has_output)
     }
 
     /// Waits until a socket has written or read something.
@@ -58,7 +62,7 @@ impl Sockets {
                 if socket.write(context) || socket.read(context, *connection, workload) {
                     progress = Poll::Ready(());
                 }
-                !socket.is_ending || !socket.output.is_empty()
+                !socket.is_ending || socket.has_output()
             });
             progress
         })
@@ -74,11 +78,15 @@ impl Sockets {
     }
 }
 
-/// Both calls return whether anything has happened.
 impl Socket {
+    fn has_output(&self) -> bool {
+        !self.output.is_empty() || self.needs_flush
+    }
+
+    /// Returns whether anything has happened.
     fn write(&mut self, context: &mut Context<'_>) -> bool {
         if self.output.is_empty() {
-            return false;
+            return self.needs_flush && self.flush(context);
         }
         match Pin::new(&mut self.stream).poll_write(context, &self.output) {
             Poll::Pending => return false,
@@ -86,9 +94,17 @@ impl Socket {
             // After a fatal error the broker may stop reading. Its last frames still count.
             Poll::Ready(Err(_)) => self.output.clear(),
         }
+        self.flush(context);
         true
     }
 
+    /// Returns whether it is done.
+    fn flush(&mut self, context: &mut Context<'_>) -> bool {
+        self.needs_flush = Pin::new(&mut self.stream).poll_flush(context).is_pending();
+        !self.needs_flush
+    }
+
+    /// Returns whether anything has happened.
     fn read(
         &mut self,
         context: &mut Context<'_>,
@@ -105,6 +121,7 @@ impl Socket {
             Poll::Ready(_) => {
                 workload.handle_end_of_stream(connection);
                 self.output.clear();
+                self.needs_flush = false;
                 self.is_ending = true;
             }
         }

@@ -33,7 +33,9 @@ fn case(result: &CheckResult, strict: bool) -> TestCase {
     let mut status = match result.verdict {
         // Its cause has a failure of its own.
         _ if result.needs().is_some() => TestCaseStatus::skipped(),
-        Verdict::NotRun => TestCaseStatus::non_success(NonSuccessKind::Error),
+        Verdict::NotRun if result.fails(strict) => {
+            TestCaseStatus::non_success(NonSuccessKind::Error)
+        }
         _ if result.fails(strict) => TestCaseStatus::non_success(NonSuccessKind::Failure),
         Verdict::Passed | Verdict::Informational => TestCaseStatus::success(),
         _ => TestCaseStatus::skipped(),

@@ -41,6 +41,10 @@ const DURING: &str = "during ";
 pub(crate) const UNSUPPORTED: &str = "unsupported";
 /// The reason for the deviation of a check that the profile cannot know begins with this.
 pub(crate) const NEWER: &str = "newer than the profile, which ";
+/// What is found of a check that needs more than the operator allows. The detail is the broker's text.
+const LIMIT: &str = "a limit of the broker";
+/// What is found of a check that is skipped over TLS.
+const BARE_TCP: &str = "it needs bare TCP";
 /// The target of a run with a client.
 pub(crate) const ADAPTER: &str = "adapter";
 
@@ -135,8 +139,8 @@ impl CheckResult {
 
     /// The result as it counts against an `older` profile, if there is one: it fails no run.
     pub(crate) fn excused(mut self, older: Option<&Profile>) -> Self {
-        let Some(profile) = older.filter(|_| self.fails(true) && self.verdict != Verdict::NotRun)
-        else {
+        let has_run: bool = self.verdict != Verdict::NotRun || self.is_limited();
+        let Some(profile) = older.filter(|_| self.fails(true) && has_run) else {
             return self;
         };
         let how = match profile.names_its_edition() {
@@ -146,6 +150,7 @@ impl CheckResult {
         let reason = format!("{NEWER}{how} edition {}", profile.edition());
         self.instead = None;
         (self.verdict, self.reason) = match (&self.found, &self.observed) {
+            (Some(_), _) if self.is_limited() => (Verdict::NotRun, Some(reason)),
             (Some(_), _) => (Verdict::Deviation, Some(reason)),
             (None, Some(_)) => (Verdict::Informational, None),
             (None, None) => (Verdict::Passed, None),
@@ -214,7 +219,38 @@ impl CheckResult {
 
     /// Whether it makes the run fail.
     pub(crate) fn fails(&self, strict: bool) -> bool {
-        self.verdict.fails(strict) && !self.is_unsupported()
+        if self.is_limited() {
+            // It counts no more than a failure of the check would.
+            let binds: bool = matches!(self.level, Level::Must | Level::RabbitMq);
+            return (strict || binds) && !self.is_newer();
+        }
+        let is_skipped: bool = self.found.as_deref() == Some(BARE_TCP);
+        self.verdict.fails(strict) && !self.is_unsupported() && !is_skipped
+    }
+
+    /// The check needs more than a limit of the broker allows.
+    pub(crate) fn is_limited(&self) -> bool {
+        self.verdict == Verdict::NotRun && self.found.as_deref() == Some(LIMIT)
+    }
+
+    /// The check has met a limit, so nothing is known about its rule, unless it or the profile
+    /// expects just that.
+    pub(crate) fn blame_limit(&mut self, text: String) {
+        if !matches!(self.verdict, Verdict::Passed | Verdict::Deviation) {
+            self.discard_outcome(LIMIT, Some(text));
+        }
+    }
+
+    /// The check needs bare TCP, and the run has TLS. That fails no run.
+    pub(crate) fn skip_over_tls(&mut self) {
+        self.discard_outcome(BARE_TCP, None);
+    }
+
+    fn discard_outcome(&mut self, why: &str, detail: Option<String>) {
+        self.verdict = Verdict::NotRun;
+        (self.found, self.detail) = (Some(why.to_owned()), detail);
+        (self.expected, self.observed) = (None, None);
+        (self.reason, self.instead) = (None, None);
     }
 
     /// The check is about something that a client does not offer.
@@ -284,6 +320,9 @@ impl CheckResult {
             (Some(expected), Some(found)) => format!("expected {expected}, found {found}"),
             (_, found) => found.cloned().unwrap_or_default(),
         };
+        if let Some(text) = self.detail.as_ref().filter(|_| self.is_limited()) {
+            line.push_str(&format!(": {text}"));
+        }
         if let Some(reason) = &self.reason {
             line.push_str(&format!(" ({reason})"));
         }

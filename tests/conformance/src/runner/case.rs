@@ -47,9 +47,20 @@ pub(super) struct Case {
     pub(super) order: usize,
     pub(super) check: Rc<Check>,
     pub(super) chop: bool,
+    /// How often it has met a limit of the broker.
+    pub(super) refusals: u8,
 }
 
 impl Case {
+    pub(super) fn new(order: usize, check: Rc<Check>, chop: bool) -> Self {
+        Self {
+            order,
+            check,
+            chop,
+            refusals: 0,
+        }
+    }
+
     pub(super) fn key(&self) -> CaseKey {
         (self.check.name, self.chop)
     }
@@ -66,6 +77,7 @@ impl Case {
 impl Run {
     /// Runs one check and its teardown.
     pub(super) async fn case(self: Rc<Self>, case: Case, care: Care) -> Ran {
+        self.wait_for_room(&case).await;
         self.begun.set(self.begun.get() + 1);
         let record = self.record(case.chop);
         let chop = if case.chop {
@@ -80,11 +92,18 @@ impl Run {
         if outcome.is_ok() {
             record.passed();
         }
-        let outcome = self.unless_lacking(&case, &record, outcome).await;
+        let limit: Option<String> = record.limit.take();
+        let outcome: Result<(), Failure> = match limit {
+            Some(_) => outcome,
+            None => self.unless_lacking(&case, &record, outcome).await,
+        };
         let failure = outcome.as_ref().err();
         let unannounced =
             !record.trials.tried().is_empty() && failure.is_none_or(|it| it.found != NOT_ANNOUNCED);
-        let failed_basic: Option<FailedBasic> = record.usage.failed_basic(failure);
+        let failed_basic: Option<FailedBasic> = record
+            .usage
+            .failed_basic(failure)
+            .filter(|_| limit.is_none());
         let used: Vec<&str> = record.usage.used_by(case.check.name);
         let careful = match care {
             Care::Never => false,
@@ -104,6 +123,7 @@ impl Run {
         };
         // They refer to the record, which would keep them open.
         record.open.take();
+        let teardown_refused: bool = record.limit.take().is_some();
         Ran {
             capabilities: record.capabilities.take(),
             breaches: record.breaches(),
@@ -113,9 +133,14 @@ impl Run {
             used,
             unannounced,
             lost,
-            fault: torn_down.fault,
+            limit,
+            teardown_refused,
+            fault: torn_down
+                .fault
+                .filter(|fault| !teardown_refused || fault.lost.is_some()),
             reached: record.reached(),
             lost_a_message: record.lost_a_message.get(),
+            needs_bare_tcp: record.needs_bare_tcp.get(),
             began,
             ended: Instant::now(),
             observed: record.observed(),
@@ -194,12 +219,17 @@ pub(super) struct Ran {
     pub(super) breaches: Vec<Breach>,
     /// The broker was lost over the check itself.
     pub(super) lost: Option<Lost>,
+    /// The broker's text, if the check itself has met a limit.
+    pub(super) limit: Option<String>,
+    /// The teardown has met one, which is no fault.
+    teardown_refused: bool,
     pub(super) fault: Option<Fault>,
     /// The broker accepted a connection of the check.
     pub(super) reached: bool,
     pub(super) began: Instant,
     pub(super) ended: Instant,
     lost_a_message: bool,
+    needs_bare_tcp: bool,
     observed: Option<String>,
     transcript: String,
     endings: Vec<Ended>,
@@ -211,6 +241,11 @@ pub(super) struct Ran {
 impl Ran {
     pub(super) fn label(&self) -> String {
         label(self.case.check.name, self.case.chop)
+    }
+
+    /// Whether the broker has survived, and has refused something because of a limit.
+    pub(super) fn met_a_limit(&self) -> bool {
+        (self.limit.is_some() || self.teardown_refused) && self.did_it().is_none()
     }
 
     /// Whether the broker may be lost.
@@ -235,18 +270,16 @@ impl Ran {
         profile: Option<&Profile>,
     ) -> CheckResult {
         let ran = Self {
-            case: Case {
-                order,
-                check: Rc::new(fault.action.rule()),
-                chop: false,
-            },
+            case: Case::new(order, Rc::new(fault.action.rule()), false),
             outcome: Err(fault.failure.clone()),
             failed_basic: None,
             used: Vec::new(),
             capabilities: Table::EMPTY,
             breaches: Vec::new(),
             lost: None,
+            limit: None,
             lost_a_message: false,
+            needs_bare_tcp: false,
             fault: None,
             observed: Some(format!("{AFTER}{}", self.label())),
             transcript: self.transcript.clone(),
@@ -285,6 +318,12 @@ impl Ran {
             && profile.is_none_or(|profile| profile.edition() >= edition::COUNTS_LOSSES)
         {
             result.count_loss();
+        }
+        if let Some(text) = self.limit.filter(|_| self.lost.is_none()) {
+            result.blame_limit(text);
+        }
+        if self.needs_bare_tcp && self.lost.is_none() {
+            result.skip_over_tls();
         }
         result
     }

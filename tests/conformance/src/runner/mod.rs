@@ -6,6 +6,7 @@ mod case;
 mod culprits;
 mod extensions;
 mod progress;
+mod refused;
 mod schedule;
 mod teardown;
 
@@ -35,6 +36,7 @@ use crate::wire::Chop;
 use case::{Care, Case, Ran};
 use culprits::Loss;
 use progress::Progress;
+use refused::Refused;
 use teardown::TeardownDefects;
 
 pub use case::PANIC;
@@ -106,6 +108,10 @@ pub struct Found {
 /// [needs](CheckResult::needs) it. A fault in teardown that no check shows has a result such as
 /// `queue.delete/in-teardown`, and a rule that only the observer sees broken has one such as
 /// `observer/confirms`. Results that were not asked for come after the others.
+///
+/// When RabbitMQ says that a limit is reached, such as that of connections, fewer checks run at
+/// once, and those that met it run again alone. One that needs more than the limit allows has the
+/// verdict [`Verdict::NotRun`], with the broker's text as its [detail](CheckResult::detail).
 ///
 /// An extension that the broker does not announce is tried, and the plainest check of it decides whether the broker has
 /// it. A check that is [newer than the profile](Profile::with_newer_checks) and does not pass counts as a deviation.
@@ -190,7 +196,7 @@ fn cases(checks: Vec<Rc<Check>>, options: &Options) -> Vec<Case> {
         .filter(|check| options.hurt || !check.hurts)
         .flat_map(|check| chops.iter().map(move |chop| (Rc::clone(&check), *chop)))
         .enumerate()
-        .map(|(order, (check, chop))| Case { order, check, chop })
+        .map(|(order, (check, chop))| Case::new(order, check, chop))
         .collect();
     // Those that may take long begin first: the others run while they wait.
     cases.sort_by_key(|case| Reverse(case.check.deadline));
@@ -235,23 +241,31 @@ impl Run {
     async fn all(
         self: &Rc<Self>,
         cases: &mut VecDeque<Case>,
-        jobs: usize,
+        mut jobs: usize,
         progress: &mut Progress<'_>,
     ) {
+        let mut refused = Refused::default();
         progress.schedule.put_urgent_first(cases);
         while !cases.is_empty() && !self.ends() {
-            if let Some(loss) = self.until_lost(cases, jobs, progress).await {
+            if let Some(loss) = self.until_lost(cases, jobs, &mut refused, progress).await {
                 self.find_culprits(loss, cases, progress).await;
+            }
+            self.make_room(&mut refused).await;
+            if cases.is_empty() && !refused.cases.is_empty() {
+                cases.append(&mut refused.cases);
+                jobs = 1;
             }
             progress.schedule.put_urgent_first(cases);
         }
+        cases.append(&mut refused.cases);
     }
 
     /// Runs cases until there are no more, or the broker is lost.
     async fn until_lost(
         self: &Rc<Self>,
         cases: &mut VecDeque<Case>,
-        jobs: usize,
+        mut jobs: usize,
+        refused: &mut Refused,
         progress: &mut Progress<'_>,
     ) -> Option<Loss> {
         let mut running = JoinSet::new();
@@ -276,6 +290,12 @@ impl Run {
             match running.join_next().await {
                 None => break,
                 Some(Ok(ran)) => {
+                    if ran.met_a_limit() {
+                        jobs = running.len().clamp(1, jobs);
+                    }
+                    let Some(ran) = refused.sift(ran) else {
+                        continue;
+                    };
                     lost = lost.or(ran.did_it().map(|(lost, _)| lost));
                     let known = asked.is_some_and(|asked| ran.ended < asked);
                     if lost.is_none() && ran.may_be_the_end() && !known && !self.ends() {

@@ -30,11 +30,7 @@ impl Schedule {
             .filter(|check| is_basic(check.name));
         for check in basic_checks.map(Rc::new) {
             for chop in [false, true] {
-                let extra = Case {
-                    order: selected.len() + basics.len(),
-                    check: Rc::clone(&check),
-                    chop,
-                };
+                let extra = Case::new(selected.len() + basics.len(), Rc::clone(&check), chop);
                 let same: Option<&Case> = selected.iter().find(|case| case.key() == extra.key());
                 basics.insert(extra.key(), same.cloned().unwrap_or(extra));
             }

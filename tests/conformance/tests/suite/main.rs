@@ -11,5 +11,7 @@ mod other_brokers;
 mod program;
 mod reports;
 mod runner;
+mod setting;
 mod support;
 mod targets;
+mod tls;

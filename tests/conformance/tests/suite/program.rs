@@ -42,6 +42,11 @@ async fn a_complaint_shows_no_password() {
         &["--url", "amqp://app:12/xyzzy/3@a..b"],
         &["--url", "amqp://app:1@xyzzy..2/3@a..b"],
         &["--url", &with_vhost],
+        &[
+            "--url",
+            "amqps://127.0.0.1:1?verify=verify_none&password=xyzzy",
+        ],
+        &["--url", "amqps://127.0.0.1:1?certfile=/c?password=xyzzy"],
         &["--url", "amqp://a..b&password=xyzzy"],
         &["--url", "amqp://a..b/v&certfile=/c&password=xyzzy"],
     ] {
@@ -56,8 +61,31 @@ async fn a_complaint_shows_no_password() {
 async fn wrong_arguments() {
     for (arguments, complaint) in [
         (
-            &["--url", "amqps://localhost"][..],
-            "amqps is not spoken here",
+            &["--url", "amqps://localhost?cacertfile=/no/such/file"][..],
+            "the file in cacertfile cannot be used: No such",
+        ),
+        (
+            &["fuzz", "amqps://localhost?cacertfile=/dev/null"],
+            "no certificate",
+        ),
+        (
+            &["fuzz", "amqps://localhost?cacertfile=/dev/zero"],
+            "the limit of 4 MiB",
+        ),
+        (
+            &["fuzz", "amqps://localhost?cafile=ca.pem"],
+            "amqps takes cacertfile",
+        ),
+        (
+            &[
+                "fuzz",
+                "amqps://localhost?verify=verify_peer&verify=verify_none",
+            ],
+            "twice",
+        ),
+        (
+            &["fuzz", "amqps://localhost?auth_mechanism=external"],
+            "must be plain",
         ),
         (&["--url", "http://localhost"], "the scheme is http"),
         (&["--url", "amqp://localhost/a/b"], "one segment"),

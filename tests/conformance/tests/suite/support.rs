@@ -1,7 +1,7 @@
 use std::rc::Rc;
 
-use amqp_conformance::report::CheckResult;
-use amqp_conformance::runner::{self, Options};
+use amqp_conformance::report::{CheckResult, Report};
+use amqp_conformance::runner::{self, Found, Options};
 use amqp_conformance::{Check, Profile, Target, checks, report};
 use amqp_tests::Broker;
 
@@ -26,6 +26,19 @@ pub(crate) async fn run(target: &Target, profile: &Profile, options: &Options) -
     let checks: Vec<Rc<Check>> = checks::all().into_iter().map(Rc::new).collect();
     let found = runner::run(checks, target, Some(profile), options, |_| {}).await;
     found.results
+}
+
+/// The report of a run that is not strict.
+pub(crate) fn report_of(found: Found) -> Report {
+    Report {
+        broker: "B".to_owned(),
+        target: "here".to_owned(),
+        profile: None,
+        strict: false,
+        seconds: 0.0,
+        results: found.results,
+        incidents: found.incidents,
+    }
 }
 
 /// There must be no queue and no exchange of a check on this virtual host.

@@ -1,0 +1,85 @@
+//! What the end of a report says about failures that may be no news, or no fault of the broker.
+
+use crate::checks;
+use crate::event::SILENCE;
+use crate::failure::{NOT_READ, TIMEOUT};
+use crate::incident::Lost;
+use crate::profile::{BUILT_IN, Profile};
+use crate::report::{CheckResult, Report};
+use crate::verdict::Verdict;
+
+/// `repeat` makes the command for the same run with one more option.
+pub(super) fn lines(
+    report: &Report,
+    timeout_factor: f64,
+    repeat: impl Fn(String) -> String,
+) -> Vec<String> {
+    let built_in: Option<(&str, Profile)> = match report.profile {
+        Some(_) => None,
+        None => profile_of(&report.broker),
+    };
+    let (known, others): (Vec<&CheckResult>, Vec<&CheckResult>) = report
+        .failures()
+        .filter(|result| result.verdict != Verdict::NotRun)
+        .partition(|result| {
+            built_in
+                .as_ref()
+                .is_some_and(|(_, profile)| is_known(profile, result))
+        });
+
+    let mut lines: Vec<String> = Vec::new();
+    if let Some(sign) = sign_of_slowness(report, &others) {
+        let factor: f64 = (timeout_factor * 4.0).min(1000.0);
+        lines.push(format!(
+            "{sign}. If a machine is busy or the broker is far away, try --timeout-factor {factor}."
+        ));
+    }
+    if let Some((name, profile)) = built_in.filter(|_| !known.is_empty()) {
+        lines.push(format!(
+            "{} of the {} failures are known for {}. With its profile, only other results fail the run:",
+            known.len(),
+            known.len() + others.len(),
+            profile.broker
+        ));
+        lines.push(format!("  {}", repeat(format!("--profile={name}"))));
+    }
+    lines
+}
+
+/// The built-in profile of this version: `rabbitmq-4.3` for `RabbitMQ 4.3.6`.
+fn profile_of(broker: &str) -> Option<(&'static str, Profile)> {
+    let version: String = broker.to_ascii_lowercase().replace(' ', "-");
+    let (name, _) = BUILT_IN
+        .iter()
+        .find(|(name, _)| version.starts_with(&format!("{name}.")))?;
+    Some((name, Profile::load(name, &checks::all()).ok()?))
+}
+
+fn is_known(profile: &Profile, result: &CheckResult) -> bool {
+    profile
+        .deviation(&result.check)
+        .zip(result.found.as_deref())
+        .is_some_and(|(deviation, found)| deviation.covers(found))
+}
+
+fn sign_of_slowness(report: &Report, failures: &[&CheckResult]) -> Option<String> {
+    let waited: usize = failures
+        .iter()
+        .filter_map(|result| result.found.as_deref())
+        // A script has a result for each step.
+        .filter(|found| {
+            [SILENCE, TIMEOUT, NOT_READ]
+                .iter()
+                .any(|sign| found.ends_with(sign))
+        })
+        .count();
+    let stalled: bool = report
+        .incidents
+        .iter()
+        .any(|incident| incident.lost == Lost::StoppedServing && incident.culprits.is_empty());
+    match (waited, stalled) {
+        (0, false) => None,
+        (0, true) => Some("The broker did not answer in time".to_owned()),
+        _ => Some(format!("{waited} checks got no answer in time")),
+    }
+}

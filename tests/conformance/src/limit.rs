@@ -1,0 +1,68 @@
+//! Tells a limit that the operator has set from a fault of the broker.
+//!
+//! RabbitMQ has no reply code for it: it uses 530 and 406, as for many mistakes of clients. Only
+//! the text tells them apart.
+
+use amqp_codec::{Method, ReplyCode, ShortStr};
+
+/// The broker's text, if this method closes something because a limit is reached.
+pub(crate) fn reached(method: &Method<'_>) -> Option<String> {
+    let (code, text): (ReplyCode, &ShortStr<'_>) = match method {
+        Method::ConnectionClose(close) => (close.reply_code, &close.reply_text),
+        Method::ChannelClose(close) => (close.reply_code, &close.reply_text),
+        _ => return None,
+    };
+    let text: String = text.to_string_lossy().into_owned();
+    let is_refusal: bool = [ReplyCode::NOT_ALLOWED, ReplyCode::PRECONDITION_FAILED].contains(&code);
+    (is_refusal && is_named_in(&text)).then_some(text)
+}
+
+/// The broker's text, if the transcript of a generated conversation has such a close.
+pub(crate) fn reached_in(transcript: &str) -> Option<&str> {
+    transcript
+        .lines()
+        .filter(|line| line.trim_start().starts_with("server"))
+        .filter_map(|line| line.split_once(" reply_text=\"")?.1.rsplit_once('"'))
+        .map(|(text, _)| text)
+        .find(|text| is_named_in(text))
+}
+
+/// Whether a text says that there are too many connections, channels, consumers, queues or
+/// exchanges.
+fn is_named_in(text: &str) -> bool {
+    const AFTER_THE_NAMES: [&str; 3] = [
+        ") is reached",
+        "has reached the maximum allowed",
+        "of consumers per channel",
+    ];
+    // Only the limits on queues and exchanges begin like this. A long name cuts off the rest.
+    const BEFORE_THE_NAMES: &str = "PRECONDITION_FAILED - cannot declare ";
+    let end: &str = text.rsplit('\'').next().unwrap_or(text);
+    text.starts_with(BEFORE_THE_NAMES) || AFTER_THE_NAMES.iter().any(|words| end.contains(words))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_texts_of_rabbitmq() {
+        for text in [
+            "NOT_ALLOWED - access to vhost 'v' refused for user 'u': connection limit (10) is reached",
+            "NOT_ALLOWED - connection refused: node connection limit (10) is reached",
+            "NOT_ALLOWED - number of channels opened for user 'u' has reached the maximum allowed user limit of 200",
+            "NOT_ALLOWED - reached maximum (10) of consumers per channel",
+            "PRECONDITION_FAILED - cannot declare queue 'q': queue limit in vhost 'v' (10) is reached",
+            "PRECONDITION_FAILED - cannot declare queue 'qqqqqqqq...",
+        ] {
+            assert!(is_named_in(text), "{text}");
+        }
+        for text in [
+            "NOT_ALLOWED - vhost 'connection limit (1) is reached' not found",
+            "NOT_ALLOWED - number of channels opened (1) has reached the negotiated channel_max (1)",
+            "PRECONDITION_FAILED - inequivalent arg 'durable' for queue 'q' in vhost 'v'",
+        ] {
+            assert!(!is_named_in(text), "{text}");
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! The TLS settings in the query of an `amqps` URL.
+
+use std::panic::AssertUnwindSafe;
+use std::path::Path;
+use std::sync::Arc;
+use std::{fmt, io};
+
+use percent_encoding::percent_decode_str;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::client::danger::{
+    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
+};
+use tokio_rustls::rustls::crypto::{self, WebPkiSupportedAlgorithms, ring};
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use tokio_rustls::rustls::{
+    self, CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+};
+
+use crate::input;
+
+/// A system's whole bundle of authorities has less than a tenth of this.
+const FILE_MAX_MIB: u64 = 4;
+
+/// Why the settings cannot be used. No value is shown, because a wrong separator can put a password
+/// into any of them.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TlsError {
+    #[error(
+        "the URL has a parameter that is not known here; amqps takes cacertfile, certfile, keyfile, \
+         verify and server_name_indication"
+    )]
+    Unknown,
+    #[error("the URL has the parameter {0} twice")]
+    Twice(String),
+    #[error("the parameter {name} must be {expected}")]
+    Value {
+        name: &'static str,
+        expected: &'static str,
+    },
+    #[error("the file in {name} cannot be used: {error}")]
+    File { name: &'static str, error: String },
+    #[error("the system trusts no certificate authority; name one with cacertfile")]
+    NoAuthority,
+    #[error("TLS cannot be set up: {0}")]
+    Rustls(#[from] rustls::Error),
+}
+
+/// How connections to one broker are secured.
+pub(crate) struct Tls {
+    /// Nothing changes it, and `Target` is unwind safe.
+    config: AssertUnwindSafe<Arc<ClientConfig>>,
+    name: ServerName<'static>,
+    /// As it was given, for the commands that reports print. It has no secret.
+    pub(crate) query: String,
+}
+
+impl Tls {
+    /// Reads the files that the query names.
+    pub(crate) fn new(host: &str, query: &str) -> Result<Self, TlsError> {
+        let parameters: Parameters = Parameters::parse(query)?;
+        let name: &str = match parameters.server_name_indication.as_deref() {
+            None | Some("disable") => host,
+            Some(name) => name,
+        };
+        let name = ServerName::try_from(name.to_owned()).map_err(|_| TlsError::Value {
+            name: "server_name_indication",
+            expected: "a host name or `disable`",
+        })?;
+        Ok(Self {
+            config: AssertUnwindSafe(Arc::new(parameters.config()?)),
+            name,
+            query: query.to_owned(),
+        })
+    }
+
+    pub(crate) async fn connect(&self, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        TlsConnector::from(Arc::clone(&self.config))
+            .connect(self.name.clone(), socket)
+            .await
+            .map_err(|error| io::Error::new(error.kind(), format!("TLS: {error}{}", hint(&error))))
+    }
+}
+
+/// What helps against a failed handshake.
+fn hint(error: &io::Error) -> &'static str {
+    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
+            "; cacertfile names a private authority"
+        }
+        Some(rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext {
+            ..
+        })) => "; server_name_indication gives the name to expect",
+        Some(rustls::Error::InvalidMessage(_)) => "; the port with TLS is usually 5671",
+        Some(rustls::Error::AlertReceived(_)) => MAY_WANT_CERTIFICATE,
+        _ => "",
+    }
+}
+
+pub(crate) const MAY_WANT_CERTIFICATE: &str =
+    "; the broker may want a client certificate that it trusts, in certfile and keyfile";
+
+#[derive(Default)]
+struct Parameters {
+    cacertfile: Option<String>,
+    certfile: Option<String>,
+    keyfile: Option<String>,
+    verify: Option<String>,
+    server_name_indication: Option<String>,
+}
+
+impl Parameters {
+    fn parse(query: &str) -> Result<Self, TlsError> {
+        let mut parameters = Self::default();
+        for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+            let (name, value): (&str, &str) = pair
+                .split_once('=')
+                // A second `=` follows a wrong separator.
+                .filter(|(_, value)| !value.contains('='))
+                .ok_or(TlsError::Unknown)?;
+            let field: &mut Option<String> = match name {
+                "cacertfile" => &mut parameters.cacertfile,
+                "certfile" => &mut parameters.certfile,
+                "keyfile" => &mut parameters.keyfile,
+                "verify" => &mut parameters.verify,
+                "server_name_indication" => &mut parameters.server_name_indication,
+                // Each check chooses these for itself.
+                "heartbeat" | "connection_timeout" | "channel_max" | "frame_max" => continue,
+                "auth_mechanism" if value.eq_ignore_ascii_case("plain") => continue,
+                "auth_mechanism" => {
+                    return Err(TlsError::Value {
+                        name: "auth_mechanism",
+                        expected: "plain: the checks log in with a user and a password",
+                    });
+                }
+                "password" => {
+                    return Err(TlsError::Value {
+                        name: "password",
+                        expected: "left out: keyfile takes a key in PEM that is not encrypted",
+                    });
+                }
+                _ => return Err(TlsError::Unknown),
+            };
+            let value: String = percent_decode_str(value).decode_utf8_lossy().into_owned();
+            if field.replace(value).is_some() {
+                return Err(TlsError::Twice(name.to_owned()));
+            }
+        }
+        Ok(parameters)
+    }
+
+    fn config(&self) -> Result<ClientConfig, TlsError> {
+        let provider = Arc::new(ring::default_provider());
+        let algorithms: WebPkiSupportedAlgorithms = provider.signature_verification_algorithms;
+        let builder =
+            ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+        let builder = match self.verify.as_deref() {
+            None | Some("verify_peer") => builder.with_root_certificates(self.authorities()?),
+            Some("verify_none") => builder
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(AnyCertificate(algorithms))),
+            Some(_) => {
+                return Err(TlsError::Value {
+                    name: "verify",
+                    expected: "verify_peer or verify_none",
+                });
+            }
+        };
+        let mut config: ClientConfig = match (&self.certfile, &self.keyfile) {
+            (None, None) => builder.with_no_client_auth(),
+            (None, Some(_)) => {
+                return Err(TlsError::Value {
+                    name: "keyfile",
+                    expected: "given together with certfile",
+                });
+            }
+            (Some(certfile), keyfile) => {
+                let chain: Vec<CertificateDer<'_>> = read("certfile", certfile, "certificate")?;
+                let mut keys: Vec<PrivateKeyDer<'_>> = match keyfile {
+                    Some(keyfile) => read("keyfile", keyfile, "unencrypted key")?,
+                    None => read("certfile", certfile, "unencrypted key")?,
+                };
+                builder.with_client_auth_cert(chain, keys.swap_remove(0))?
+            }
+        };
+        config.enable_sni = self.server_name_indication.as_deref() != Some("disable");
+        Ok(config)
+    }
+
+    fn authorities(&self) -> Result<RootCertStore, TlsError> {
+        let certificates: Vec<CertificateDer<'_>> = match &self.cacertfile {
+            Some(path) => read("cacertfile", path, "certificate")?,
+            None => rustls_native_certs::load_native_certs().certs,
+        };
+        let mut authorities = RootCertStore::empty();
+        authorities.add_parsable_certificates(certificates);
+        match (authorities.is_empty(), &self.cacertfile) {
+            (false, _) => Ok(authorities),
+            (true, None) => Err(TlsError::NoAuthority),
+            (true, Some(_)) => Err(unusable("cacertfile", "its certificates are not valid")),
+        }
+    }
+}
+
+/// All items of one kind in a PEM file. There is at least one.
+fn read<T: PemObject>(name: &'static str, path: &str, kind: &str) -> Result<Vec<T>, TlsError> {
+    let lacking = || unusable(name, format_args!("it has no {kind} in PEM"));
+    let text: String =
+        input::read(Path::new(path), FILE_MAX_MIB).map_err(|error| match error.kind() {
+            io::ErrorKind::InvalidData => lacking(),
+            _ => unusable(name, error),
+        })?;
+    let items: Result<Vec<T>, _> = T::pem_slice_iter(text.as_bytes()).collect();
+    items
+        .ok()
+        .filter(|items| !items.is_empty())
+        .ok_or_else(lacking)
+}
+
+fn unusable(name: &'static str, error: impl fmt::Display) -> TlsError {
+    TlsError::File {
+        name,
+        error: error.to_string(),
+    }
+}
+
+/// For `verify=verify_none`. The broker must still have the key of the certificate that it shows.
+#[derive(Debug)]
+struct AnyCertificate(WebPkiSupportedAlgorithms);
+
+impl ServerCertVerifier for AnyCertificate {
+    fn verify_server_cert(
+        &self,
+        _certificate: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        crypto::verify_tls12_signature(message, certificate, signature, &self.0)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        crypto::verify_tls13_signature(message, certificate, signature, &self.0)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_schemes()
+    }
+}

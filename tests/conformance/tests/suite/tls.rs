@@ -1,0 +1,177 @@
+//! Suite and fuzzer over TLS, against the broker in memory behind a server that wants a client certificate.
+
+use std::io::ErrorKind;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use amqp_broker::Broker;
+use amqp_conformance::runner::{self, Options};
+use amqp_conformance::{Source, Target, Verdict, check, report};
+use amqp_tests::rabbitmq::Certificates;
+use tokio::io::copy_bidirectional;
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::server::WebPkiClientVerifier;
+use tokio_rustls::rustls::{RootCertStore, ServerConfig};
+
+use crate::program::program;
+use crate::support::report_of;
+
+struct Secured {
+    broker: Broker,
+    certificates: Certificates,
+    /// Without a query.
+    url: String,
+    /// How many connections have ended TCP without ending TLS.
+    truncated: Arc<AtomicUsize>,
+}
+
+impl Secured {
+    async fn start() -> Self {
+        let broker = Broker::start().await.expect("a free port");
+        let certificates = Certificates::generate();
+        let acceptor = acceptor(&certificates);
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let url = format!("amqps://{}", listener.local_addr().expect("it is bound"));
+        let truncated = Arc::new(AtomicUsize::new(0));
+        let (address, count) = (broker.address(), Arc::clone(&truncated));
+        tokio::spawn(async move {
+            while let Ok((socket, _)) = listener.accept().await {
+                let (acceptor, count) = (acceptor.clone(), Arc::clone(&count));
+                tokio::spawn(async move {
+                    socket.set_nodelay(true)?;
+                    let mut client = acceptor.accept(socket).await?;
+                    let mut server = TcpStream::connect(address).await?;
+                    server.set_nodelay(true)?;
+                    let copied = copy_bidirectional(&mut client, &mut server).await;
+                    if copied.is_err_and(|error| error.kind() == ErrorKind::UnexpectedEof) {
+                        count.fetch_add(1, Ordering::Relaxed);
+                    }
+                    std::io::Result::Ok(())
+                });
+            }
+        });
+        Self {
+            broker,
+            certificates,
+            url,
+            truncated,
+        }
+    }
+
+    /// `CA` and `CLIENT` in the query stand for their parameters.
+    fn url(&self, query: &str) -> String {
+        let files = &self.certificates;
+        let parameters: Vec<String> = query
+            .split('&')
+            .map(|parameter| match parameter {
+                "CA" => format!("cacertfile={}", files.ca().display()),
+                "CLIENT" => format!(
+                    "certfile={}&keyfile={}",
+                    files.client_certificate().display(),
+                    files.client_key().display()
+                ),
+                other => other.to_owned(),
+            })
+            .collect();
+        format!("{}?{}", self.url, parameters.join("&"))
+    }
+}
+
+fn acceptor(certificates: &Certificates) -> TlsAcceptor {
+    let files = certificates.node(true);
+    let certificate = |path| CertificateDer::from_pem_file(path).expect("a certificate");
+    let mut roots = RootCertStore::empty();
+    roots.add(certificate(&files.ca)).expect("an authority");
+    let provider = Arc::new(ring::default_provider());
+    let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), Arc::clone(&provider));
+    let key = PrivateKeyDer::from_pem_file(&files.key).expect("a key");
+    let config = ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .expect("ring has them")
+        .with_client_cert_verifier(clients.build().expect("there is an authority"))
+        .with_single_cert(vec![certificate(&files.certificate)], key)
+        .expect("the key fits");
+    TlsAcceptor::from(Arc::new(config))
+}
+
+#[tokio::test]
+async fn the_parameters_decide_who_is_trusted() {
+    let secured = Secured::start().await;
+    let other = Certificates::generate();
+    let stranger = format!("cacertfile={}&CLIENT", other.ca().display());
+    let plain = format!("amqps://{}?verify=verify_none", secured.broker.address());
+    for (url, status, text) in [
+        (secured.url("CA&CLIENT&heartbeat=5"), 0, "0 do not pass"),
+        (secured.url("verify=verify_none&CLIENT"), 0, "0 do not pass"),
+        (
+            secured.url("CA&CLIENT&server_name_indication=localhost"),
+            0,
+            "0 do not pass",
+        ),
+        (
+            secured.url("CA&CLIENT&server_name_indication=other"),
+            3,
+            "not valid for name",
+        ),
+        (secured.url(&stranger), 3, "invalid peer certificate"),
+        (secured.url("CA"), 3, "may want a client certificate"),
+        (plain, 3, "no connection: TLS: "),
+    ] {
+        let (found, said) = program(&["--url", &url, "--filter", "basic.get/empty"]).await;
+        assert!(found == status && said.contains(text), "{url}: {said}");
+    }
+}
+
+#[tokio::test]
+async fn the_command_in_a_report_keeps_the_parameters() {
+    let secured = Secured::start().await;
+    let url = secured.url("CA&CLIENT");
+    let check = "basic.publish/immediate-without-consumer-returned";
+    let (_, said) = program(&["--url", &url, "--strict", "--filter", check]).await;
+    let repeated = url.replace("//", "//guest@").replace('?', "/%2F?");
+    assert!(said.contains(&format!("--url '{repeated}'")), "{said}");
+}
+
+#[tokio::test]
+async fn conversations_pass() {
+    let secured = Secured::start().await;
+    let url = secured.url("CA&CLIENT");
+    let (status, said) = program(&["fuzz", &url, "--conversations=2", "--timeout-factor=6"]).await;
+    assert!(status == 0 && said.contains("2 passed"), "{said}");
+    assert_eq!(secured.truncated.load(Ordering::Relaxed), 0);
+}
+
+/// RabbitMQ may never notice a connection that ends without the end of TLS.
+#[tokio::test]
+async fn a_dropped_connection_ends_tls_and_a_reset_is_skipped() {
+    let secured = Secured::start().await;
+    let ends = |name, resets: bool| {
+        let rule = check(name).must(Source::Spec("none"), "made up");
+        Rc::new(rule.run(async move |cx| {
+            let client = cx.open().await?;
+            match resets {
+                true => client.reset(),
+                false => client.abandon(),
+            }
+            Ok(())
+        }))
+    };
+    let run = async |url: &str| {
+        let checks = vec![ends("x/abandons", false), ends("x/resets", true)];
+        let target = Target::parse(url).expect("a URL");
+        let found = runner::run(checks, &target, None, &Options::default(), |_| {}).await;
+        report_of(found)
+    };
+    assert_eq!(run(&secured.broker.url()).await.count(Verdict::Passed), 2);
+    let found = run(&secured.url("CA&CLIENT")).await;
+    assert_eq!(secured.truncated.load(Ordering::Relaxed), 0);
+    assert_eq!(found.results[0].verdict, Verdict::Passed);
+    assert_eq!(found.not_run_by_reason(), [("it needs bare TCP", 1)].into());
+    assert_eq!(found.failures().count(), 0);
+    assert!(report::junit(&found).expect("XML").contains("<skipped"));
+}
