@@ -78,7 +78,7 @@ pub enum Unfit {
     /// The user may not do what every check does.
     #[error(
         "the user {user} has not the rights on the virtual host {vhost} that the checks need (configure, write and \
-         read on every name): {found}"
+         read on amqp-conformance.*, amq.gen-* and amq.default): {found}"
     )]
     Rights {
         /// Where.

@@ -202,7 +202,7 @@ pub(super) async fn interrupt(interrupted: &Cell<bool>) -> Complaint {
         Ok(()) => Complaint::new(
             1,
             format_args!(
-                "interrupted twice: not everything was cleaned up; on a broker, names that begin with `{PREFIX}.` may be left"
+                "interrupted twice: not everything was cleaned up; on a broker, names that begin with `{PREFIX}.` or `fuzz.` may be left"
             ),
         ),
         Err(_) => std::future::pending().await,

@@ -17,6 +17,7 @@ use super::progress::TICK;
 use super::{Complaint, PASSWORD, broker_at, say, target};
 use crate::control::Control;
 use crate::escape;
+use crate::fuzz::probe::choose_prefix;
 use crate::fuzz::{Broker, Case, Cause, Finding, Findings, Fuzzer, Outage, Script};
 use crate::preflight;
 use crate::report::text::cut;
@@ -212,7 +213,9 @@ pub(super) async fn run(
     let broker: String = broker_at(&target, arguments.timeout_factor).await?;
     say(out, &(cut(&format!("{broker} at {target}"), 120) + "\n"))?;
     let restart: Option<Control> = arguments.restart.clone().map(Control::command);
-    let fuzzer = Fuzzer::new(Broker::new(&target, arguments.timeout_factor, restart).await);
+    let mut broker: Broker<'_> = Broker::new(&target, arguments.timeout_factor, restart).await;
+    choose_prefix(&mut broker).await;
+    let fuzzer = Fuzzer::new(broker);
     let fuzzing = async {
         let status = fuzz(arguments, &turns, &target, &fuzzer, out).await;
         fuzzer.broker.sweep().await;

@@ -8,7 +8,7 @@ use tokio::sync::{RwLock, RwLockReadGuard};
 use tokio::time::{sleep, timeout};
 
 use crate::connection::Connection;
-use crate::context::{Context, PREFIX};
+use crate::context::Context;
 use crate::control::Control;
 use crate::leftovers::{Leftovers, delete};
 use crate::record::Leftover;
@@ -57,6 +57,8 @@ pub(crate) struct Broker<'a> {
     pub(crate) restarts: Cell<u64>,
     /// What a clean-up has failed to delete.
     leftovers: Leftovers,
+    /// What the names of all conversations begin with.
+    pub(super) prefix: String,
 }
 
 impl<'a> Broker<'a> {
@@ -76,7 +78,13 @@ impl<'a> Broker<'a> {
             was_silent: Cell::new(false),
             restarts: Cell::new(0),
             leftovers: Leftovers::default(),
+            prefix: "fuzz.".into(),
         }
+    }
+
+    /// What the names of one conversation begin with.
+    pub(super) fn new_prefix(&self) -> String {
+        format!("{}{:08x}", self.prefix, rand::random::<u32>())
     }
 
     pub(super) fn scaled(&self, time: Duration) -> Duration {
@@ -178,11 +186,6 @@ impl<'a> Broker<'a> {
 
     /// The lines that name what could not be deleted.
     pub(crate) fn warning(&self) -> Option<String> {
-        self.leftovers.warning(&format!("{PREFIX}.fuzz."))
+        self.leftovers.warning(&self.prefix)
     }
-}
-
-/// What the names of one conversation begin with.
-pub(super) fn new_prefix() -> String {
-    format!("{PREFIX}.fuzz.{:08x}", rand::random::<u32>())
 }

@@ -8,7 +8,7 @@ use amqp_codec::Method;
 use amqp_codec::conversation::{Action, Checked, Failure, Violation, Workload};
 use tokio::time::timeout;
 
-use super::broker::{Broker, Lease, Outage, PATIENCE, new_prefix};
+use super::broker::{Broker, Lease, Outage, PATIENCE};
 use super::case::Case;
 use super::sockets::Sockets;
 use crate::limit;
@@ -39,7 +39,7 @@ pub(super) async fn play(
     let workload: Workload = Workload::new(&script.case.choices, &script.case.features)
         .login(&broker.target.user, &broker.target.password)
         .virtual_host(&broker.target.vhost.to_string_lossy())
-        .name_prefix(&new_prefix())
+        .name_prefix(&broker.new_prefix())
         .violation(script.violation);
     let mut conversation = Conversation {
         workload,

@@ -4,8 +4,9 @@ use amqp_codec::basic::Properties;
 use amqp_codec::conversation::Feature;
 use amqp_codec::{Frame, Method, MethodId, ReplyCode, ShortStr, basic, exchange, queue, short, tx};
 
-use super::broker::{Broker, new_prefix};
+use super::broker::Broker;
 use crate::connection::Connection;
+use crate::context::PREFIX;
 use crate::record::Leftover;
 use crate::{Event, Failure};
 
@@ -27,6 +28,28 @@ impl Lack {
     }
 }
 
+/// Moves the fuzzer's names among those of the suite, if the user has no right to the usual ones.
+pub(crate) async fn choose_prefix(broker: &mut Broker<'_>) {
+    let name: Name = ShortStr::cut(&broker.new_prefix()).into_owned();
+    let declare = queue::Declare {
+        queue: name,
+        exclusive: true,
+        ..Default::default()
+    };
+    let is_refused = async |connection: &mut Connection| {
+        connection.send(1, declare.clone()).await?;
+        let answer: Event = connection.next_on(1).await;
+        Ok(
+            matches!(answer.method(), Some(Method::ChannelClose(close)) if close.reply_code == ReplyCode::ACCESS_REFUSED),
+        )
+    };
+    if broker.on_channel(is_refused).await == Some(true) {
+        broker.prefix = format!("{PREFIX}.{}", broker.prefix);
+    } else {
+        broker.clean_up(leftover(declare.into()).as_slice()).await;
+    }
+}
+
 /// What shows that the broker lacks this feature, if it does.
 pub(crate) async fn lack(broker: &Broker<'_>, feature: Feature) -> Option<Lack> {
     if let Some(capability) = feature.capability() {
@@ -36,7 +59,7 @@ pub(crate) async fn lack(broker: &Broker<'_>, feature: Feature) -> Option<Lack> 
             .err()
             .map(|_| Lack::new(format!("the broker does not announce {capability}")));
     }
-    let name: Name = ShortStr::cut(&new_prefix()).into_owned();
+    let name: Name = ShortStr::cut(&broker.new_prefix()).into_owned();
     let methods: Vec<Method<'static>> = methods(feature, &name)?;
     let properties = Properties {
         user_id: (feature == Feature::UserId).then(|| ShortStr::cut(&broker.target.user)),

@@ -51,6 +51,7 @@ impl Witness {
         let own = name.strip_prefix(b"amq.").unwrap_or(name);
         if !(name.is_empty()
             || own.starts_with(b"amqp-conformance.")
+            || own.starts_with(b"fuzz.")
             || name.starts_with(b"amq.rabbitmq.reply-to")
             || self.given.contains(name))
         {
