@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use amqp_conformance::cli::{self, Arguments};
 use amqp_conformance::control::Control;
-use amqp_tests::{Broker, Version};
+use amqp_tests::rabbitmq::Builder;
 use clap::Parser as _;
 
 #[tokio::main(flavor = "current_thread")]
@@ -15,11 +15,13 @@ async fn main() -> ExitCode {
     let (versions, options) = arguments.split_at(split.unwrap_or(arguments.len()));
     let mut code = ExitCode::SUCCESS;
     for version in versions {
-        let Some(node) = node(version) else {
-            eprintln!("RabbitMQ {version} is not known here: 3.10, 4.0, 4.3");
-            return ExitCode::from(2);
+        let node: Builder = match Builder::of_series(version) {
+            Ok(node) => node.permit_transient_queues(),
+            Err(error) => {
+                eprintln!("{error}");
+                return ExitCode::from(2);
+            }
         };
-        let node = Broker::builder(node).permit_transient_queues();
         let broker = node.start().await;
         let mut line = vec![
             "amqp-conformance".to_owned(),
@@ -40,9 +42,4 @@ async fn main() -> ExitCode {
         }
     }
     code
-}
-
-fn node(version: &str) -> Option<Version> {
-    let all = [Version::V3_10, Version::V4_0, Version::V4_3];
-    all.into_iter().find(|it| it.to_string() == version)
 }

@@ -1,3 +1,4 @@
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs;
 use std::io;
@@ -8,6 +9,7 @@ use std::sync::Arc;
 
 use rand::distr::{Alphanumeric, SampleString as _};
 
+use super::install::OPTIONAL;
 use super::ports::Ports;
 use super::{Broker, Inner, StartError, Tls, Version, blocking};
 
@@ -18,6 +20,8 @@ const COOKIE: &str = ".erlang.cookie";
 #[derive(Debug, Clone)]
 pub struct Builder {
     pub(super) version: Version,
+    /// The directory of the installation, such as `4.1`.
+    pub(super) series: &'static str,
     pub(super) plugins: Vec<String>,
     pub(super) tls: Option<Tls>,
     /// The port for connections between the nodes of a cluster.
@@ -31,6 +35,7 @@ impl Builder {
     pub(super) fn new(version: Version) -> Self {
         Self {
             version,
+            series: version.name(),
             plugins: Vec::new(),
             tls: None,
             cluster_port: None,
@@ -38,6 +43,29 @@ impl Builder {
             cookie: Alphanumeric.sample_string(&mut rand::rng(), 32),
             config: String::new(),
         }
+    }
+
+    /// The settings of a node of any series that `scripts/setup` knows, such as `4.1`. A node of a
+    /// series that is no [`Version`] counts as [`Version::V4_0`].
+    ///
+    /// # Errors
+    /// The series is unknown. The text lists the known ones.
+    pub fn of_series(name: &str) -> Result<Self, String> {
+        let usual = Version::all()
+            .iter()
+            .map(|&version| (version.name(), version));
+        let known: BTreeMap<&'static str, Version> = usual.chain(OPTIONAL).collect();
+        let Some((&series, &version)) = known.get_key_value(name) else {
+            let names: Vec<&str> = known.into_keys().collect();
+            return Err(format!(
+                "RabbitMQ {name} is not known here: {}",
+                names.join(", ")
+            ));
+        };
+        Ok(Self {
+            series,
+            ..Self::new(version)
+        })
     }
 
     /// Adds to the node's `rabbitmq.conf`: one or several lines such as `channel_max = 10`.

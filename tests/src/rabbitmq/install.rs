@@ -18,7 +18,7 @@ impl Version {
         &[Self::V3_10, Self::V4_0, Self::V4_3]
     }
 
-    fn name(self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         match self {
             Self::V3_10 => "3.10",
             Self::V4_0 => "4.0",
@@ -26,6 +26,14 @@ impl Version {
         }
     }
 }
+
+/// The series that `scripts/setup` installs only when they are named, each with the version whose
+/// settings and commands it takes.
+pub(super) const OPTIONAL: [(&str, Version); 3] = [
+    ("3.13", Version::V4_0),
+    ("4.1", Version::V4_0),
+    ("4.2", Version::V4_0),
+];
 
 impl fmt::Display for Version {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -36,33 +44,34 @@ impl fmt::Display for Version {
 /// This version of RabbitMQ is missing; `scripts/setup` installs it.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "there is no RabbitMQ {version} in {}: run `scripts/setup` in the repository's root", directory.display()
+    "there is no RabbitMQ {series} in {}: run `scripts/setup` with the argument {series} in the repository's root", directory.display()
 )]
 pub struct NotInstalled {
-    version: Version,
+    series: &'static str,
     directory: PathBuf,
 }
 
 /// A RabbitMQ and its Erlang, extracted by `scripts/extract-broker`.
 #[derive(Debug, Clone)]
 pub(super) struct Install {
+    pub(super) series: &'static str,
     tree: PathBuf,
 }
 
 impl Install {
-    pub(super) fn find(version: Version) -> Result<Self, NotInstalled> {
+    pub(super) fn find(series: &'static str) -> Result<Self, NotInstalled> {
         // As in scripts/setup, a relative directory is relative to the root of the repository.
         let root = Path::new(env!("CARGO_MANIFEST_DIR"))
             .parent()
             .expect("the crate is in the repository");
         let brokers =
             std::env::var_os("AMQP_BROKERS_DIR").unwrap_or_else(|| "target/brokers".into());
-        let tree = root.join(brokers).join(version.name());
+        let tree = root.join(brokers).join(series);
         if tree.join("complete").exists() {
-            return Ok(Self { tree });
+            return Ok(Self { series, tree });
         }
         Err(NotInstalled {
-            version,
+            series,
             directory: tree,
         })
     }

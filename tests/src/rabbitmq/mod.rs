@@ -69,10 +69,10 @@ pub enum StartError {
     #[error("cannot set up a RabbitMQ node: {0}")]
     Io(#[from] std::io::Error),
     /// The node ended, or was not ready in time.
-    #[error("RabbitMQ {version} {what}; from its log:\n{log}")]
+    #[error("RabbitMQ {series} {what}; from its log:\n{log}")]
     Node {
-        /// The version.
-        version: Version,
+        /// The series, such as `4.1`.
+        series: &'static str,
         /// What happened to the process.
         what: String,
         /// The first error in its log, and the last lines.
@@ -221,7 +221,7 @@ impl Broker {
 impl Inner {
     /// Starts a node with these settings, in a new directory. Blocks until it is ready.
     fn start(builder: &Builder, directories: &tempfile::Builder) -> Result<Self, StartError> {
-        let install = Install::find(builder.version)?;
+        let install = Install::find(builder.series)?;
         let mut attempts = 3;
         loop {
             let directory = directories.tempdir()?;
@@ -273,7 +273,7 @@ impl Inner {
             };
             drop(node);
             return Err(StartError::Node {
-                version: self.version,
+                series: self.install.series,
                 what,
                 log: excerpt(self.log().get(before..).unwrap_or_default()),
             });

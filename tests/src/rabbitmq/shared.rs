@@ -61,7 +61,7 @@ impl Builder {
     pub async fn shared(self, name: &str) -> Broker {
         let name = format!(
             "amqp-broker-{name}-{}-{}-{}",
-            self.version, RUN.owner, RUN.id
+            self.series, RUN.owner, RUN.id
         );
         match blocking(move || self.find_or_start(&name)).await {
             Ok(inner) => Broker(Arc::new(inner)),
@@ -76,7 +76,7 @@ impl Builder {
             if let Some(ports) = read_ports(&directory) {
                 return Ok(Inner {
                     version: self.version,
-                    install: Install::find(self.version)?,
+                    install: Install::find(self.series)?,
                     ports,
                     plugins: !self.plugins.is_empty(),
                     directory,

@@ -1,7 +1,7 @@
 //! What `Client` promises on every broker. Each case compares what the client says with what the broker has.
 //!
 //! With `AMQP_URL`, the cases run on that broker. Otherwise they run on each known target, which must lack exactly
-//! what is listed here.
+//! what is listed here. `AMQP_RABBITMQ` chooses the series of the real RabbitMQ among them.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod consuming;
@@ -16,6 +16,7 @@ use std::panic::{AssertUnwindSafe, resume_unwind};
 
 use amqp_broker::Version;
 use amqp_client::{BrokerKind, ConnectOptions};
+use amqp_tests::rabbitmq::Builder;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use libtest_mimic::{Arguments, Completion, Trial};
@@ -102,24 +103,26 @@ fn on_url(url: &str) -> Vec<Trial> {
 fn on_known_targets() -> Vec<Trial> {
     let memory = |version| Target::Memory(version, None);
     let hidden = Target::Memory(Version::V4_3, Some(BrokerKind::Other));
+    let series = std::env::var("AMQP_RABBITMQ").unwrap_or_else(|_| "4.3".to_owned());
+    let node = Builder::of_series(&series).unwrap_or_else(|error| panic!("AMQP_RABBITMQ: {error}"));
+    let node = Target::RabbitMq(Box::new(node));
+    let real = format!("v{}", series.replace('.', "_"));
+    let real_two_threads = format!("{real}_two_threads");
     let targets: [(&str, Target, &[&str]); 6] = [
         ("like_4_0", memory(Version::V4_0), &[]),
         ("like_4_3", memory(Version::V4_3), &[]),
         ("like_lavinmq", memory(Version::LavinMq), LAVINMQ_LACKS),
         ("like_robustmq", memory(Version::RobustMq), ROBUSTMQ_LACKS),
         ("unrecognized", hidden, UNRECOGNIZED_LACKS),
-        ("v4_3", Target::RabbitMq, &[]),
+        (&real, node.clone(), &[]),
     ];
     let on_one_thread = targets.map(|target| (target, Threads::One));
-    let on_two_threads = (
-        ("v4_3_two_threads", Target::RabbitMq, &[][..]),
-        Threads::Two,
-    );
+    let on_two_threads = ((real_two_threads.as_str(), node, &[][..]), Threads::Two);
     let mut trials = Vec::new();
     for ((prefix, target, lacks), threads) in on_one_thread.into_iter().chain([on_two_threads]) {
         for &(name, case) in CASES {
             // RabbitMQ offers a refused dead letter again only after three minutes.
-            if matches!(target, Target::RabbitMq) && name == "workers::full_queue" {
+            if matches!(target, Target::RabbitMq(_)) && name == "workers::full_queue" {
                 continue;
             }
             let target = target.clone();

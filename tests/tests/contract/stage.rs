@@ -9,6 +9,7 @@ use amqp_client::{
     QueueDelete, QueueOverflow, QueueType, Topology, error::Error,
 };
 use amqp_test_support::client::{connect, quick, reconnected, soon};
+use amqp_tests::rabbitmq::Builder;
 use amqp_tests::{Proxy, proxy::Ending};
 use futures_util::future::join_all;
 use tokio::net::{TcpStream, lookup_host};
@@ -27,8 +28,8 @@ pub(crate) type Verdict = Result<(), Lacks>;
 pub(crate) enum Target {
     /// The broker in memory, and what the client is told that it is.
     Memory(amqp_broker::Version, Option<BrokerKind>),
-    /// RabbitMQ 4.3 of the harness.
-    RabbitMq,
+    /// A node of the harness.
+    RabbitMq(Box<Builder>),
     Url(Box<ConnectOptions>),
 }
 
@@ -79,8 +80,8 @@ impl Stage {
                 let broker = amqp_broker::Broker::builder().version(version).start();
                 Way::Pipes(Arc::new(broker.await.unwrap()))
             }
-            Target::RabbitMq => {
-                let node = node.insert(amqp_tests::Broker::shared(amqp_tests::Version::V4_3).await);
+            Target::RabbitMq(builder) => {
+                let node = node.insert(builder.shared("default").await);
                 options = node.vhost("contract").await.uri.try_into().unwrap();
                 way_to(&options).await
             }
