@@ -4,8 +4,8 @@ use std::mem;
 
 use amqp_codec::{DecodeError, DecodeErrorKind, Limits, ProtocolHeader, RawFrame, frame};
 
-use crate::Kind;
 use crate::search::begun_frame;
+use crate::{Kind, other_protocol};
 
 /// A size field above this is more likely damaged than true.
 const LARGEST_BELIEVED: usize = 16 << 20;
@@ -31,7 +31,7 @@ pub(crate) enum State {
     Lost,
     /// A frame begins here.
     Frames,
-    /// The rest of the stream is TLS or AMQP 1.0.
+    /// The rest of the stream is TLS, AMQP 1.0 or AMQP 0-10.
     Unreadable,
 }
 
@@ -74,7 +74,7 @@ impl Framer {
             let mut invalid: usize = 0;
             let (kind, length) = match ProtocolHeader::parse(rest) {
                 Some(header) => {
-                    if (header.major, header.minor) == (1, 0) {
+                    if other_protocol(header).is_some() {
                         self.state = State::Unreadable;
                     }
                     (Kind::ProtocolHeader(header), header.to_bytes().len())

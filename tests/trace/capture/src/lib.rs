@@ -88,6 +88,17 @@ impl Reader {
     }
 }
 
+/// The name of the version that this header begins, if its frames are not those of 0-9-1.
+pub fn other_protocol(header: ProtocolHeader) -> Option<&'static str> {
+    match (header.id, header.major, header.minor, header.revision) {
+        (_, 1, 0, 10) => Some("AMQP 0-10"),
+        // The header of 0-9, which brokers of 0-9-1 accept.
+        (1, 1, 0, 9) => None,
+        (_, 1, 0, _) => Some("AMQP 1.0"),
+        _ => None,
+    }
+}
+
 /// Where events go.
 pub type Sink<'a> = &'a mut dyn FnMut(Event<'_>);
 

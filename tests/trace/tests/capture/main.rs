@@ -358,6 +358,34 @@ fn names_tls_and_ignores_other_traffic() {
 }
 
 #[test]
+fn names_other_versions_of_amqp() {
+    let notes = |stream: &[u8], arguments: &[&str]| {
+        let mut child = start(arguments);
+        let capture = pcap(101, &segments(stream, 100));
+        child.stdin.take().unwrap().write_all(&capture).unwrap();
+        let output = child.wait_with_output().unwrap();
+        assert!(output.status.success());
+        String::from_utf8(output.stderr).unwrap()
+    };
+    for (header, name) in [
+        (b"AMQP\0\x01\0\0", "AMQP 1.0,"),
+        (b"AMQP\x03\x01\0\0", "AMQP 1.0,"),
+        (b"AMQP\x01\x01\0\x0a", "AMQP 0-10,"),
+    ] {
+        let stream = [&header[..], b"\0\0\0\x08\x02\0\0\0"].concat();
+        assert!(notes(&stream, &[]).contains(name));
+        assert!(notes(&stream, &["--summary"]).contains(name));
+        assert!(decode(&stream, &[]).1.unwrap().contains(name));
+        assert_eq!(decode(header, &[]).1, None);
+    }
+    for header in [b"AMQP\0\0\x09\x01", b"AMQP\x01\x01\0\x09"] {
+        let stream = [&header[..], &publish(b"hi")].concat();
+        assert_eq!(notes(&stream, &[]), "");
+        assert_eq!(lines(&segments(&stream, 100))[2..], PUBLISH);
+    }
+}
+
+#[test]
 fn a_damaged_capture_gets_an_error_after_what_could_be_read() {
     for name in ["any-ipv6.pcap", "any-ipv4.pcapng"] {
         let whole = recorded(name);
@@ -398,6 +426,12 @@ fn names_input_that_was_packed_or_saved_as_text() {
         (b"\x28\xb5\x2f\xfd", "zstd"),
         (b"\xff\xfe\xd4\0", "saved as text"),
         (b"\r\n\r\r\r\n", "line ends"),
+        (b"00000000: 414d 5150 0000 0901  AMQP....", "hex dump"),
+        (b"414D515000000901", "hex dump"),
+        (b" 41 4d 51 50", "hex dump"),
+        (b"0x41, 0x4d, 0x51", "hex dump"),
+        (b"\t0x0000:  4500 003c", "hex dump"),
+        (b"AMQ", "ends at offset 3"),
     ] {
         assert!(decode(start, &[]).1.unwrap().contains(cause));
     }

@@ -1,5 +1,6 @@
 //! Prints the connections of a capture in the lines of `amqp-trace`, and goes on after gaps and violations.
 
+use std::collections::BTreeSet;
 use std::io::{self, BufWriter, Read, Stdout, Write};
 use std::path::PathBuf;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
@@ -93,6 +94,8 @@ struct Printer<'a> {
     summary: Option<Summary<AutoStream<Stdout>>>,
     connections: u64,
     frames: u64,
+    /// The other versions of AMQP that have been named.
+    other_protocols: BTreeSet<&'static str>,
     /// The first failure. Nothing is printed after it.
     failure: Option<Failure>,
 }
@@ -113,6 +116,7 @@ impl<'a> Printer<'a> {
                 .then(|| Summary::new(limits, format, anstream::stdout())),
             connections: 0,
             frames: 0,
+            other_protocols: BTreeSet::new(),
             failure: None,
         }
     }
@@ -126,6 +130,14 @@ impl<'a> Printer<'a> {
     fn try_print(&mut self, event: Event<'_>) -> Result<(), Failure> {
         let connection = event.connection;
         self.connections = self.connections.max(connection);
+        if let Kind::ProtocolHeader(header) = event.kind
+            && let Some(name) = amqp_capture::other_protocol(header)
+            && self.other_protocols.insert(name)
+        {
+            eprintln!(
+                "connection {connection} has the header of {name}, and only AMQP 0-9-1 can be decoded"
+            );
+        }
         if let Some(summary) = &mut self.summary {
             return Ok(summary.add(&event)?);
         }
@@ -151,7 +163,7 @@ impl<'a> Printer<'a> {
 
     fn end(mut self) -> Result<(), Failure> {
         if self.connections == 0 {
-            eprintln!("the capture holds no AMQP frames, or only parts of them");
+            eprintln!("the capture holds no frames of AMQP 0-9-1, or only parts of them");
         } else if self.arguments.reencode && !self.arguments.json {
             let frames = self.frames;
             writeln!(self.output, "re-encoded {frames} frames: the same bytes")?;

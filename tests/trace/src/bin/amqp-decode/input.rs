@@ -10,6 +10,9 @@ use crate::Failure;
 /// The name that stands for standard input.
 const STDIN: &str = "-";
 
+/// No frame is shorter, so a wait for so many bytes delays nothing.
+const SHORTEST: u64 = 7;
+
 /// The first packet of a file is looked for in so many bytes. tcpdump keeps at most 256 KiB of one.
 const HEAD: u64 = 512 << 10;
 
@@ -68,8 +71,7 @@ pub(crate) fn open(paths: &[PathBuf]) -> Result<Input, Failure> {
         [path] => path,
         _ => return in_order(paths).map(Input::Capture),
     };
-    // No frame is shorter, so this wait delays nothing.
-    let (start, source) = peek(path, 7).map_err(|failure| match failure {
+    let (start, source) = peek(path, SHORTEST).map_err(|failure| match failure {
         Failure::Io(_) => failure.in_file(Some(path)),
         _ => failure,
     })?;
@@ -143,6 +145,17 @@ fn unreadable(start: &[u8]) -> Option<&'static str> {
         [b'\r', b'\n', b'\r', b'\r', ..] | [b'\n', b'\r', b'\n', ..] => {
             "the capture is damaged: its line ends were converted, so copy it again as a binary file"
         }
+        _ if is_hex_dump(start) => {
+            "the input looks like a hex dump: convert it to bytes first, with `xxd -r`, with `xxd -r -p` \
+             if it has only digits, or with `text2pcap` if it shows packets"
+        }
         _ => return None,
     })
+}
+
+/// Dumps begin with an offset, a time or the digits themselves, as in `41 4d`, `0x41,` or `\x41`.
+fn is_hex_dump(start: &[u8]) -> bool {
+    let fits = |byte: &u8| byte.is_ascii_hexdigit() || b" \t\r\n:,-x\\".contains(byte);
+    let start: &[u8] = &start[..start.len().min(SHORTEST as usize)];
+    start.iter().all(fits) && start.iter().filter(|byte| byte.is_ascii_hexdigit()).count() >= 2
 }

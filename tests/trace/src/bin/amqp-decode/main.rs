@@ -77,6 +77,8 @@ enum Failure {
     Mismatch { offset: u64 },
     #[error("a frame of connection {connection} encodes to other bytes")]
     MismatchInCapture { connection: u64 },
+    #[error("the stream is {0}, and only AMQP 0-9-1 can be decoded")]
+    OtherProtocol(&'static str),
     #[error("{0}")]
     Unreadable(&'static str),
     #[error(

@@ -21,6 +21,7 @@ pub(crate) fn run(
         arguments,
         offset: 0,
         frames: 0,
+        other_protocol: None,
         contents: HashMap::new(),
         output,
     };
@@ -42,6 +43,8 @@ struct Stream<'a, W> {
     /// What has been taken so far, in bytes.
     offset: u64,
     frames: u64,
+    /// The header alone is no error, because a broker also sends one to refuse a client.
+    other_protocol: Option<&'static str>,
     contents: HashMap<u16, Assembler<()>>,
     output: W,
 }
@@ -51,6 +54,9 @@ impl<W: Write> Stream<'_, W> {
     fn take(&mut self, input: &[u8]) -> Result<usize, Failure> {
         let mut rest = input;
         loop {
+            if let Some(name) = self.other_protocol.filter(|_| !rest.is_empty()) {
+                return Err(Failure::OtherProtocol(name));
+            }
             let len = match ProtocolHeader::parse(rest) {
                 Some(header) if self.offset == 0 => self.protocol_header(header)?,
                 _ => match RawFrame::parse(rest, &self.limits) {
@@ -82,6 +88,7 @@ impl<W: Write> Stream<'_, W> {
             minor,
             revision,
         } = header;
+        self.other_protocol = amqp_capture::other_protocol(header);
         match header {
             _ if self.arguments.json => self.json(0, &Described::protocol_header(header))?,
             ProtocolHeader::AMQP_0_9_1 => {
