@@ -221,12 +221,25 @@ fn write_or_print(
 }
 
 /// What `--json` writes.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize)]
 struct Stored<R> {
     #[serde(flatten)]
     report: R,
     /// The edition of the suite that ran. The first two did not say.
     edition: Option<u32>,
+}
+
+impl Stored<Report> {
+    /// Reads the text twice, because `flatten` would first copy all of it, at 32 bytes for each value.
+    fn parse(text: &str) -> serde_json::Result<Self> {
+        #[derive(Deserialize)]
+        struct Edition {
+            edition: Option<u32>,
+        }
+        let report: Report = serde_json::from_str(text)?;
+        let Edition { edition } = serde_json::from_str(text)?;
+        Ok(Self { report, edition })
+    }
 }
 
 /// A whole run with `--chop` writes less than a tenth of this.
@@ -235,7 +248,7 @@ const RESULT_MAX_MIB: u64 = 128;
 fn read(path: &Path) -> Result<Stored<Report>, Complaint> {
     let text: String =
         input::read(path, RESULT_MAX_MIB).map_err(|error| Complaint::file(path, error))?;
-    serde_json::from_str(&text).map_err(|error| {
+    Stored::parse(&text).map_err(|error| {
         let error = format!("not a report that --json has written: {error}");
         Complaint::file(path, error)
     })

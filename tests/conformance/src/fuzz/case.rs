@@ -50,6 +50,8 @@ impl FromStr for Case {
     type Err = Box<dyn Error + Send + Sync>;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
+        // A copy from a terminal or a file often has a space or a line end.
+        let text: &str = text.trim();
         let Some((mask, choices)) = text.split_once(':') else {
             return Ok(Self {
                 features: Feature::BASIC.to_vec(),

@@ -176,6 +176,81 @@ fn a_profile_is_read_as_windows_saves_it() {
     );
 }
 
+#[test]
+fn a_comparison_begins_with_the_differences() {
+    let run = |results: &[(&str, &str, Option<&str>)]| -> Report {
+        let results = results.iter().map(|(check, verdict, found)| {
+            let lines: String = (0..200).map(|line| format!("{check} line {line}.\n")).collect();
+            serde_json::json!({
+                "check": check, "chopped": false, "level": "must", "source": "", "rule": "", "verdict": verdict,
+                "found": found, "endings": [], "seconds": 0, "transcript": lines,
+            })
+        });
+        let report = serde_json::json!({
+            "broker": "B", "target": "", "strict": false, "seconds": 0, "results": results.collect::<Vec<_>>(),
+        });
+        serde_json::from_value(report).expect("a report")
+    };
+    let page = amqp_conformance::report::matrix(&[
+        run(&[
+            ("x/same", "passed", None),
+            ("x/profiled", "failed", Some("silence")),
+            ("x/broken", "passed", None),
+            ("x/recoded", "deviation", Some("channel.close 404")),
+        ]),
+        run(&[
+            ("x/same", "passed", None),
+            ("x/profiled", "deviation", Some("silence")),
+            ("x/broken", "failed", Some("silence")),
+            ("x/recoded", "deviation", Some("channel.close 406")),
+            ("x/added", "passed", None),
+        ]),
+    ]);
+    let (first, rest) = page.split_once("<h2>Legend</h2>").expect("a legend");
+    assert!(first.contains("differ in 2 of 5 checks") && first.contains("not in every run: 1."));
+    for (check, differs, has_transcript) in [
+        ("x/same", false, false),
+        ("x/profiled", false, true),
+        ("x/broken", true, true),
+        ("x/recoded", true, true),
+        ("x/added", false, false),
+    ] {
+        assert_eq!(first.contains(check), differs, "{check}");
+        assert!(rest.contains(&format!("<td>{check}</td>")), "{check}");
+        assert_eq!(
+            rest.contains(&format!("{check} line 199.")),
+            has_transcript,
+            "{check}"
+        );
+    }
+    assert!(!page.contains(" line 100."));
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_large_array_is_refused_within_a_gigabyte() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let json = format!("{{\"results\":[{}0]}}", "0,".repeat(20_000_000));
+    std::fs::write(directory.path().join("a.json"), json).expect("a file");
+    let line = "ulimit -v 1000000; amqp-conformance profile a.json";
+    let (status, _, errors) = shell(directory.path(), line, "").await;
+    assert_eq!(status, Some(2), "{errors}");
+    assert!(
+        errors.contains("not a report that --json has written"),
+        "{errors}"
+    );
+}
+
+#[tokio::test]
+async fn choices_may_end_in_white_space() {
+    let broker = Faulty::start(|_| Vec::new()).await;
+    for (choices, expected) in [("00ff \r\n", 0), ("1:00ff\t", 0), ("00 ff", 2)] {
+        let line = format!("amqp-conformance fuzz {} --choices '{choices}'", broker.url);
+        let (status, out, errors) = shell(Path::new("."), &line, "guest").await;
+        assert_eq!(status, Some(expected), "{choices:?}: {out}{errors}");
+    }
+}
+
 #[tokio::test]
 async fn version() {
     let (status, out, _) = shell(Path::new("."), "amqp-conformance --version", "").await;
