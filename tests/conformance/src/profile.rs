@@ -91,20 +91,20 @@ pub enum ProfileError {
     },
 }
 
+macro_rules! built_in {
+    ($($name:literal),+) => {
+        [$(($name, include_str!(concat!("../profiles/", $name, ".toml")))),+]
+    };
+}
+
 /// The profiles that come with the program: name and text.
-pub const BUILT_IN: [(&str, &str); 3] = [
-    (
-        "rabbitmq-3.10",
-        include_str!("../profiles/rabbitmq-3.10.toml"),
-    ),
-    (
-        "rabbitmq-4.0",
-        include_str!("../profiles/rabbitmq-4.0.toml"),
-    ),
-    (
-        "rabbitmq-4.3",
-        include_str!("../profiles/rabbitmq-4.3.toml"),
-    ),
+pub const BUILT_IN: [(&str, &str); 6] = built_in![
+    "rabbitmq-3.10",
+    "rabbitmq-3.13",
+    "rabbitmq-4.0",
+    "rabbitmq-4.1",
+    "rabbitmq-4.2",
+    "rabbitmq-4.3"
 ];
 
 impl Profile {

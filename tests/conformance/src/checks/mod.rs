@@ -34,6 +34,7 @@
 //!   recommendation (`.should`), or RabbitMQ's (`.rabbitmq("title of the document", "...")`). The specification counts,
 //!   not what a broker happens to do: what a broker does instead goes into its profile
 //!   (`profiles/*.toml`), with what the report says was found, and the reason.
+//!   A check that cites a rule of `report/must_rules.toml` is listed beside it in the document.
 //! - **[`Connection`](crate::Connection)** sends anything (`send`, `send_content`, `send_frame`, `send_bytes`) and
 //!   expects: `call`, `expect::<M>`, `expect_content::<M>`, `expect_channel_error(1, ReplyCode::NOT_FOUND)`,
 //!   `expect_connection_error(..)`, `expect_end`, `barrier`. Codes may be several: `[ReplyCode::A, ReplyCode::B]`. All
@@ -92,6 +93,7 @@ mod queue_types;
 mod routing;
 mod steps;
 mod tx;
+mod xml_rules;
 
 use crate::check::Check;
 
@@ -123,6 +125,7 @@ pub fn all() -> Vec<Check> {
         queue_types::checks(),
         routing::checks(),
         tx::checks(),
+        xml_rules::checks(),
     ]
     .into_iter()
     .flatten()

@@ -18,8 +18,8 @@ use crate::report::{self, Report};
 
 #[derive(Debug, Args)]
 pub(super) struct Common {
-    /// Known deviations: the path of a file of up to 4 MiB; for a broker also rabbitmq-3.10,
-    /// rabbitmq-4.0 or rabbitmq-4.3. Without a profile, an extension of RabbitMQ counts only if
+    /// Known deviations: the path of a file of up to 4 MiB; for a broker also rabbitmq-VERSION,
+    /// with 3.10, 3.13, 4.0, 4.1, 4.2 or 4.3. Without a profile, an extension of RabbitMQ counts only if
     /// the broker announces it, or the client offers it.
     #[arg(long, value_name = "NAME|PATH")]
     pub(super) profile: Option<String>,

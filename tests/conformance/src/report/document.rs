@@ -1,6 +1,8 @@
 use std::fmt::Write as _;
 
-use crate::check::Check;
+use serde::Deserialize;
+
+use crate::check::{Check, Source};
 use crate::profile::{BUILT_IN, Profile, ProfileError};
 
 /// The built-in profiles, by name.
@@ -21,6 +23,7 @@ fn profiles(checks: &[Check]) -> Result<Vec<(&'static str, Profile)>, ProfileErr
 pub fn document(checks: &[Check]) -> Result<String, ProfileError> {
     let profiles = profiles(checks)?;
     let mut out = String::from(HEAD);
+    out.push_str(&must_rules(checks));
     let mut group = "";
     let mut checks: Vec<&Check> = checks.iter().collect();
     checks.sort_by_key(|check| check.group());
@@ -56,6 +59,65 @@ pub fn document(checks: &[Check]) -> Result<String, ProfileError> {
         }
     }
     Ok(out)
+}
+
+/// A rule of `must_rules.toml`, which explains the fields.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct MustRule {
+    name: String,
+    says: String,
+    #[serde(default)]
+    also: Vec<String>,
+    unchecked: Option<String>,
+}
+
+impl MustRule {
+    fn all() -> Vec<Self> {
+        #[derive(Deserialize)]
+        struct File {
+            rule: Vec<MustRule>,
+        }
+        let file: File = toml::from_str(include_str!("must_rules.toml"))
+            .expect("the file is part of the program, and a test reads it");
+        file.rule
+    }
+
+    fn checks(&self, checks: &[Check]) -> Vec<&'static str> {
+        let tests_it = |check: &&Check| {
+            matches!(check.source, Source::Spec(cited) if cited == self.name)
+                || self.also.iter().any(|name| name == check.name)
+        };
+        checks
+            .iter()
+            .filter(tests_it)
+            .map(|check| check.name)
+            .collect()
+    }
+}
+
+/// The section that lists each MUST rule with its checks.
+fn must_rules(checks: &[Check]) -> String {
+    let rules: Vec<MustRule> = MustRule::all();
+    let (mut rows, mut checked): (String, usize) = (String::new(), 0);
+    for rule in &rules {
+        let link = |name: &&str| format!("[{name}](#{})", name.replace(['.', '/'], ""));
+        let links: Vec<String> = rule.checks(checks).iter().map(link).collect();
+        checked += usize::from(!links.is_empty());
+        let cell: String = match links.is_empty() {
+            true => format!("None. {}", rule.unchecked.as_deref().unwrap_or_default()),
+            false => links.join(", "),
+        };
+        let _ = writeln!(rows, "| `{}` | {} | {cell} |", rule.name, rule.says);
+    }
+    format!(
+        "\n## The MUST rules of the specification\n\n\
+         The XML of the specification has {} named rules with a MUST, and {checked} of them have checks. Where a rule forbids\n\
+         something to the client, its checks test what the broker does about it. The other checks follow from the\n\
+         descriptions in the XML, from the text of the specification, or from RabbitMQ's documents.\n\n\
+         | rule | what it says | checks |\n|---|---|---|\n{rows}",
+        rules.len()
+    )
 }
 
 const HEAD: &str = "\
@@ -102,4 +164,22 @@ pub fn summary(checks: &[Check]) -> Result<String, ProfileError> {
         );
     }
     Ok(out)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_must_rule_has_checks_or_a_reason() {
+        let (rules, all) = (MustRule::all(), crate::checks::all());
+        assert_eq!(rules.len(), 79);
+        for rule in rules {
+            let checks = rule.checks(&all);
+            assert_eq!(checks.is_empty(), rule.unchecked.is_some(), "{}", rule.name);
+            for name in &rule.also {
+                assert!(checks.contains(&name.as_str()), "{name} is no check");
+            }
+        }
+    }
 }

@@ -34,6 +34,7 @@ mod queue_arguments;
 mod queue_types;
 mod routing;
 mod tx;
+mod xml_rules;
 
 use amqp_conformance::{Profile, checks};
 use amqp_tests::wrong::WrongBroker;
@@ -111,6 +112,7 @@ fn brokers() -> Vec<WrongBroker> {
         queue_types::brokers(),
         routing::brokers(),
         tx::brokers(),
+        xml_rules::brokers(),
     ]
     .into_iter()
     .flatten()

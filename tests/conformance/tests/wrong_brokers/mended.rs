@@ -166,7 +166,22 @@ pub(crate) fn brokers() -> Vec<MendedBroker> {
             misreads(|it: &mut basic::Qos| {
                 it.prefetch_count = u16::from(std::mem::take(&mut it.prefetch_size) > 0);
             }),
-            ["basic.qos/prefetch-size"],
+            [
+                "basic.qos/prefetch-size",
+                "basic.qos/prefetch-size-lets-one-message-through",
+            ],
+        ),
+        mended(
+            "mended/gives-each-queue-priorities",
+            misreads(|it: &mut queue::Declare<'static>| {
+                it.arguments = amqp_codec::table! { "x-max-priority" => 9 };
+            }),
+            ["basic/two-levels-of-priority"],
+        ),
+        mended(
+            "mended/moves-rejected-messages-away",
+            misreads(|it: &mut basic::Reject| it.requeue = false),
+            ["basic.reject/not-again-on-the-same-channel"],
         ),
     ]
 }

@@ -402,6 +402,7 @@ async fn wedged() -> Result<(), Failed> {
         }
     });
     let culprits = [
+        "basic.cancel/after-the-queue-is-gone",
         "basic.cancel/from-the-server-when-the-queue-goes",
         "basic.cancel/not-from-the-server-without-the-capability",
     ];
