@@ -46,7 +46,7 @@ pub(crate) fn is_newer(check: &str, edition: u32, lists: impl Fn(&str) -> bool) 
 mod tests {
     use super::*;
     use crate::edition::LATEST;
-    use crate::profile::BUILT_IN;
+    use crate::profile::SHIPPED;
 
     #[test]
     fn no_two_checks_have_the_same_name() {
@@ -97,7 +97,7 @@ mod tests {
 
     #[test]
     fn the_built_in_profiles_are_of_the_latest_edition() {
-        for (name, text) in BUILT_IN {
+        for &(name, text) in SHIPPED {
             assert!(text.contains(&format!("\nedition = {LATEST}\n")), "{name}");
         }
     }

@@ -98,7 +98,7 @@ macro_rules! built_in {
 }
 
 /// The profiles that come with the program: name and text.
-pub const BUILT_IN: [(&str, &str); 6] = built_in![
+pub const SHIPPED: &[(&str, &str)] = &built_in![
     "rabbitmq-3.10",
     "rabbitmq-3.13",
     "rabbitmq-4.0",
@@ -106,6 +106,10 @@ pub const BUILT_IN: [(&str, &str); 6] = built_in![
     "rabbitmq-4.2",
     "rabbitmq-4.3"
 ];
+
+/// Three of the [profiles that come with the program](SHIPPED).
+#[deprecated(note = "use `SHIPPED`, which has all profiles")]
+pub const BUILT_IN: [(&str, &str); 3] = built_in!["rabbitmq-3.10", "rabbitmq-4.0", "rabbitmq-4.3"];
 
 impl Profile {
     /// A profile with these deviations. It names no edition: see [`with_newer_checks`](Self::with_newer_checks).
@@ -138,7 +142,7 @@ impl Profile {
     /// # Errors
     /// There is none, it cannot be read, it is larger than 4 MiB, or it names what is no check.
     pub fn load(name: &str, checks: &[Check]) -> Result<Self, ProfileError> {
-        let text = match BUILT_IN.iter().find(|(it, _)| *it == name) {
+        let text = match SHIPPED.iter().find(|(it, _)| *it == name) {
             Some((_, text)) => (*text).to_owned(),
             None => read(name)?,
         };
@@ -218,7 +222,11 @@ fn read(path: &str) -> Result<String, ProfileError> {
         },
         _ => ProfileError::NotFound {
             name: path.to_owned(),
-            known: BUILT_IN.map(|(name, _)| name).join(", "),
+            known: SHIPPED
+                .iter()
+                .map(|(name, _)| *name)
+                .collect::<Vec<&str>>()
+                .join(", "),
             error,
         },
     })

@@ -4,7 +4,7 @@ use crate::checks;
 use crate::event::SILENCE;
 use crate::failure::{NOT_READ, TIMEOUT};
 use crate::incident::Lost;
-use crate::profile::{BUILT_IN, Profile};
+use crate::profile::{Profile, SHIPPED};
 use crate::report::{CheckResult, Report};
 use crate::verdict::Verdict;
 
@@ -49,7 +49,7 @@ pub(super) fn lines(
 /// The built-in profile of this version: `rabbitmq-4.3` for `RabbitMQ 4.3.6`.
 fn profile_of(broker: &str) -> Option<(&'static str, Profile)> {
     let version: String = broker.to_ascii_lowercase().replace(' ', "-");
-    let (name, _) = BUILT_IN
+    let (name, _) = SHIPPED
         .iter()
         .find(|(name, _)| version.starts_with(&format!("{name}.")))?;
     Some((name, Profile::load(name, &checks::all()).ok()?))

@@ -3,16 +3,16 @@ use std::fmt::Write as _;
 use serde::Deserialize;
 
 use crate::check::{Check, Source};
-use crate::profile::{BUILT_IN, Profile, ProfileError};
+use crate::profile::{Profile, ProfileError, SHIPPED};
 
 /// The built-in profiles, by name.
 ///
 /// # Errors
 /// One of them is no profile of these checks.
 fn profiles(checks: &[Check]) -> Result<Vec<(&'static str, Profile)>, ProfileError> {
-    BUILT_IN
-        .into_iter()
-        .map(|(name, _)| Profile::load(name, checks).map(|profile| (name, profile)))
+    SHIPPED
+        .iter()
+        .map(|&(name, _)| Profile::load(name, checks).map(|profile| (name, profile)))
         .collect()
 }
 
