@@ -22,7 +22,7 @@ fn send(_: impl Future + Send) {}
 fn send_and_sync(_: impl Future + Send + Sync) {}
 
 fn of_a_connection(connection: &Connection, channel: &ConfirmChannel) {
-    send(Connection::open("amqp://localhost"));
+    send_and_sync(Connection::open("amqp://localhost"));
     send_and_sync(connection.open_channel());
     send_and_sync(connection.update_secret("secret", "reason"));
     send_and_sync(connection.flush());

@@ -16,7 +16,7 @@ use super::handle::ConnectionCore;
 use super::state::{Shared, State};
 use super::task::Task;
 use super::tls::{self, Connector, Name, Secured};
-use crate::boxed::Boxed;
+use crate::boxed::SyncBoxed;
 use crate::config::{ConfigError, ConnectOptions};
 use crate::error::{Attempt, AttemptError, CloseCause, Error, HandshakeError, Phase, Step};
 use crate::proto;
@@ -32,7 +32,7 @@ const MIN_SHARE: Duration = Duration::from_secs(1);
 /// Tries the addresses in order until a connection is open, within the connect deadline.
 pub(crate) fn connect(
     options: ConnectOptions,
-) -> Boxed<'static, Result<Arc<ConnectionCore>, Error>> {
+) -> SyncBoxed<'static, Result<Arc<ConnectionCore>, Error>> {
     Box::pin(connect_with_resolver(
         options,
         async |host: String, port| Ok(tokio::net::lookup_host((host, port)).await?.collect()),

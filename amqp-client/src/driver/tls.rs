@@ -70,11 +70,9 @@ impl Connector {
     pub(super) async fn new(tls: Tls, hosts: Vec<String>) -> Result<Self, TlsConfigError> {
         match tokio::task::spawn_blocking(move || setup::connector(&tls, &hosts)).await {
             Ok(result) => result,
-            Err(error) => match error.try_into_panic() {
-                Ok(panic) => std::panic::resume_unwind(panic),
-                // The runtime is shutting down, and will drop this future.
-                Err(_) => std::future::pending().await,
-            },
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            // The runtime is shutting down, and will drop this future.
+            Err(_) => std::future::pending().await,
         }
     }
 
