@@ -37,7 +37,7 @@ const PASSWORD: &str = "AMQP_CONFORMANCE_PASSWORD";
 /// Exit status: 0 if every check passed, or deviates as the profile knows; 1 if not, if the broker was lost for a while and
 /// no check is known to cause that, or if the run was interrupted; 2 for wrong arguments and files that cannot be read or
 /// written; 3 if there is no broker to check (nobody listens, something else does, the user is refused, it has an alarm), or it went away
-/// for good. Ctrl-C and SIGTERM let the checks that run clean up after themselves; a second one ends at once.
+/// for good. Ctrl-C, SIGTERM and SIGHUP let the checks that run clean up after themselves; a second one ends at once.
 #[derive(Debug, Parser)]
 #[command(version, args_conflicts_with_subcommands = true)]
 pub struct Arguments {
@@ -175,7 +175,12 @@ pub async fn main(
         Some(Command::Document { output }) => document(output.as_deref(), out),
     };
     done.unwrap_or_else(|complaint| {
-        eprintln!("error: {}", escape::lines(&complaint.text));
+        // After a hang-up, the terminal is gone.
+        let _ = writeln!(
+            std::io::stderr(),
+            "error: {}",
+            escape::lines(&complaint.text)
+        );
         complaint.status
     })
 }

@@ -44,6 +44,10 @@ pub(crate) enum TlsError {
     File { name: &'static str, error: String },
     #[error("the system trusts no certificate authority; name one with cacertfile")]
     NoAuthority,
+    #[error(
+        "certfile must have a certificate of X.509 version 3, and the key must belong to it: {0}"
+    )]
+    Identity(rustls::Error),
     #[error("TLS cannot be set up: {0}")]
     Rustls(#[from] rustls::Error),
 }
@@ -182,7 +186,9 @@ impl Parameters {
                     Some(keyfile) => read("keyfile", keyfile, "unencrypted key")?,
                     None => read("certfile", certfile, "unencrypted key")?,
                 };
-                builder.with_client_auth_cert(chain, keys.swap_remove(0))?
+                builder
+                    .with_client_auth_cert(chain, keys.swap_remove(0))
+                    .map_err(TlsError::Identity)?
             }
         };
         config.enable_sni = self.server_name_indication.as_deref() != Some("disable");

@@ -8,6 +8,9 @@ use crate::check::{Check, Level};
 use crate::failure::{Failure, FailureKind};
 use crate::profile::Profile;
 
+/// What a check observes begins with this if the broker's setting has cut it short. The reason follows.
+pub(crate) const IN_PART: &str = "not checked in full: ";
+
 /// What a check's outcome counts as.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -60,7 +60,7 @@ pub(super) fn checks() -> Vec<Check> {
             .promised_by(extension::FAILURE_CLOSE)
             .run(async |cx| {
                 let mut login = cx.login();
-                login.response = LongStr::from("\0nobody\0wrong");
+                login.response = LongStr::from("\0amqp-conformance.nobody\0wrong");
                 let mut client = cx.connect().await?;
                 client.greet().await?;
                 client.send_start_ok(&login).await?;

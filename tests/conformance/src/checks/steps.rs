@@ -7,6 +7,7 @@ use amqp_codec::{ReplyCode, ShortStr, basic, connection, queue, table};
 
 use crate::event::END;
 use crate::failure::FailureKind;
+use crate::verdict::IN_PART;
 use crate::verify::Codes;
 use crate::{Connection, Context, Failure, ensure_eq};
 
@@ -239,7 +240,9 @@ pub(super) fn lacks_rights(cx: &Context, failure: &Failure) -> bool {
     let text: &str = failure.detail.as_deref().unwrap_or_default();
     let lacks: bool = failure.found == "channel.close 403" && text.contains("' refused for user '");
     if lacks {
-        cx.observe("not checked in full: the user has no rights on a name that begins with amq.");
+        cx.observe(format!(
+            "{IN_PART}the user has no rights on a name that begins with amq."
+        ));
     }
     lacks
 }
@@ -276,7 +279,7 @@ pub(super) async fn defaults_to_quorum(cx: &Context) -> bool {
     };
     let is_quorum: bool = ask().await.is_ok();
     if is_quorum {
-        cx.observe("not checked in full: the default queue type is quorum");
+        cx.observe(format!("{IN_PART}the default queue type is quorum"));
     }
     is_quorum
 }

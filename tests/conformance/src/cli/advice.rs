@@ -1,12 +1,14 @@
 //! What the end of a report says about failures that may be no news, or no fault of the broker.
 
+use std::collections::BTreeMap;
+
 use crate::checks;
 use crate::event::SILENCE;
 use crate::failure::{NOT_READ, TIMEOUT};
 use crate::incident::Lost;
 use crate::profile::{Profile, SHIPPED};
 use crate::report::{CheckResult, Report};
-use crate::verdict::Verdict;
+use crate::verdict::{IN_PART, Verdict};
 
 /// `repeat` makes the command for the same run with one more option.
 pub(super) fn lines(
@@ -27,7 +29,7 @@ pub(super) fn lines(
                 .is_some_and(|(_, profile)| is_known(profile, result))
         });
 
-    let mut lines: Vec<String> = Vec::new();
+    let mut lines: Vec<String> = checked_in_part(report);
     if let Some(sign) = sign_of_slowness(report, &others) {
         let factor: f64 = (timeout_factor * 4.0).min(1000.0);
         lines.push(format!(
@@ -44,6 +46,20 @@ pub(super) fn lines(
         lines.push(format!("  {}", repeat(format!("--profile={name}"))));
     }
     lines
+}
+
+/// One line for each reason.
+fn checked_in_part(report: &Report) -> Vec<String> {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    let observed = report
+        .results
+        .iter()
+        .filter_map(|result| result.observed.as_deref());
+    for note in observed.filter(|note| note.starts_with(IN_PART)) {
+        *counts.entry(note).or_default() += 1;
+    }
+    let line = |(note, count): (&str, usize)| format!("{count} of the checks were {note}");
+    counts.into_iter().map(line).collect()
 }
 
 /// The built-in profile of this version: `rabbitmq-4.3` for `RabbitMQ 4.3.6`.

@@ -295,6 +295,8 @@ async fn the_default_queue_type_fails_no_check() {
         let results = report.results.iter();
         assert!(results.clone().all(|it| it.found.is_none()), "{text}");
         assert_eq!(results.filter(|it| it.observed.is_some()).count(), observed);
+        let note = "2 of the checks were not checked in full: the default queue type is quorum";
+        assert_eq!(text.contains(note), observed > 0, "{text}");
     }
 }
 
