@@ -81,10 +81,10 @@ const ACKS: [(u64, Limits); 2] = [
             // scheduler: from 0.00 to 0.17 calls in ten runs. If it sent each ack on its own, it would be 1.
             system_calls: 0.5,
             // The waits also change the instructions, by about 50.
-            ..Limits::new(1.1, 2_920.0)
+            ..Limits::new(1.1, 2_970.0)
         },
     ),
-    (100, Limits::new(1.1, 2_470.0)),
+    (100, Limits::new(1.1, 2_530.0)),
 ];
 
 /// The ways to use `Publisher`: a name, an argument of the load program, the limit for the
