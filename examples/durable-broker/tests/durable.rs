@@ -94,7 +94,14 @@ fn memory_is_bounded_with_a_slow_disk() {
 const EXCEPTIONS: &[(&str, Verdict)] = &[
     ("basic.consume/no-local", Unimplemented),
     ("basic.qos/prefetch-size", Unimplemented),
+    (
+        "basic.qos/prefetch-size-lets-one-message-through",
+        Unimplemented,
+    ),
     ("basic.recover/to-the-same-consumer", Unimplemented),
+    // RabbitMQ's classic queues break these two rules too.
+    ("basic/two-levels-of-priority", Failed),
+    ("basic.reject/not-again-on-the-same-channel", Failed),
     // The field type `U` is refused, as by RabbitMQ.
     ("field-table/signed-16-by-the-grammar", Failed),
     // The connection names the fault in connection.close before it ends.
