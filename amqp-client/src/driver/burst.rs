@@ -50,13 +50,19 @@ impl Burst {
 
     /// Returns when the task has to wake by itself.
     pub(super) fn deadline(&mut self, now: Instant) -> Option<Instant> {
-        *self = match *self {
-            Burst::Expected(until) | Burst::Led(until) if now < until => return Some(until),
+        match *self {
+            Burst::Expected(until) | Burst::Led(until) if now < until => Some(until),
             // The task writes what has gathered, and the program is probably still publishing.
-            Burst::Led(_) => Burst::Expected(now + DURATION),
-            Burst::Expected(_) | Burst::Quiet => Burst::Quiet,
-        };
-        matches!(self, Burst::Expected(_)).then(|| now + DURATION)
+            Burst::Led(_) => {
+                let until: Instant = now + DURATION;
+                *self = Burst::Expected(until);
+                Some(until)
+            }
+            Burst::Expected(_) | Burst::Quiet => {
+                *self = Burst::Quiet;
+                None
+            }
+        }
     }
 
     /// Adds a publish, after which `waiting` bytes are unwritten.
