@@ -32,8 +32,8 @@ fn files(folder: &str, target: &str) -> Vec<PathBuf> {
 
 fn replay(target: &str) {
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
-    let (_, run) = TARGETS
-        .into_iter()
+    let &(_, run) = TARGETS
+        .iter()
         .find(|(name, _)| *name == target)
         .expect("one of the targets");
     let seeds = files("corpus", target);

@@ -1,7 +1,7 @@
 //! What the broker does of its own accord.
 
-use amqp_broker::protocol::{ChannelId, PublishId};
 use amqp_codec::ReplyCode;
+use amqp_codec::server::{ChannelId, PublishId};
 
 use super::Session;
 use super::steps::Act;

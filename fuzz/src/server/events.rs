@@ -1,6 +1,6 @@
 //! How the broker answers the events of the connection, and what must hold for them.
 
-use amqp_broker::protocol::{ConsumerId, Delivered, Event, Redelivered};
+use amqp_codec::server::{ConsumerId, Delivered, Event, Redelivered};
 use amqp_codec::{Method, ReplyCode, basic, connection, exchange, queue, short, tx};
 
 use super::{Session, message};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use amqp_broker::protocol::{
+use amqp_codec::server::{
     ChannelId, ConsumerId, Delivered, Publish, PublishId, Redelivered, Reservation,
 };
 

@@ -11,12 +11,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use amqp_broker::protocol::{
-    Batch, ChannelId, Config, Connection, ConsumerId, Feature, Input, Message, PublishId,
-};
 use amqp_codec::basic::Properties;
 use amqp_codec::conversation::{Peer, Violation};
 use amqp_codec::observer::Side;
+use amqp_codec::server::{
+    Batch, ChannelId, Config, Connection, ConsumerId, Feature, Input, Message, PublishId,
+};
 use amqp_codec::{Method, ShortStr, basic, short};
 use arbitrary::Unstructured;
 use bytes::{Buf, Bytes};
