@@ -1,6 +1,7 @@
 //! What the fuzz targets do with a fuzzer's bytes. Each is a function that panics when something is not as it should be:
 //! libFuzzer calls it without end (`fuzz_targets/`), and the tests with all that is in `corpus/` and `regressions/`.
 
+mod answers;
 #[cfg(feature = "capture")]
 mod capture;
 #[cfg(feature = "client")]
@@ -11,16 +12,23 @@ mod content;
 mod conversation;
 #[cfg(feature = "differential")]
 mod differential;
+#[cfg(feature = "framed")]
+mod framed;
 mod frames;
+mod matching;
 mod memory;
 mod methods;
+mod model;
 mod properties;
 mod round_trip;
 mod server;
+mod strings;
 mod tables;
 #[cfg(feature = "client")]
 mod uri;
 mod watch;
+
+use amqp_codec::EncodeError;
 
 // For the client's sources that `certificates` includes.
 #[cfg(feature = "client")]
@@ -37,8 +45,11 @@ pub use connection::{connection, connection_with};
 pub use content::content;
 pub use conversation::SEPARATOR;
 #[cfg(feature = "differential")]
-pub use differential::{Difference, EXPLAINED, Explained, differential, explain};
+pub use differential::differential;
+#[cfg(feature = "framed")]
+pub use framed::framed;
 pub use frames::frames;
+pub use matching::matching;
 pub use methods::methods;
 pub use properties::properties;
 pub use round_trip::round_trip;
@@ -53,9 +64,12 @@ pub type Target = (&'static str, fn(&[u8]));
 /// The targets of this build.
 pub const TARGETS: &[Target] = &[
     ("frames", frames),
+    #[cfg(feature = "framed")]
+    ("framed", framed),
     ("methods", methods),
     ("properties", properties),
     ("tables", tables),
+    ("matching", matching),
     ("content", content),
     ("round_trip", round_trip),
     #[cfg(feature = "client")]
@@ -76,4 +90,19 @@ fn encoded<E: std::fmt::Debug>(encode: impl FnOnce(&mut Vec<u8>) -> Result<(), E
     let mut bytes = Vec::new();
     encode(&mut bytes).expect("a vector has room, and nothing here is above 4 GiB");
     bytes
+}
+
+/// A buffer of the right size is filled with `bytes`, and one that is a byte too small is left as it is.
+#[track_caller]
+fn check_room(bytes: &[u8], encode: impl Fn(&mut &mut [u8]) -> Result<(), EncodeError>) {
+    let mut right: Vec<u8> = vec![0; bytes.len()];
+    assert_eq!(encode(&mut &mut right[..]), Ok(()));
+    assert_eq!(right, bytes);
+    let mut small: Vec<u8> = vec![0; bytes.len() - 1];
+    let error: EncodeError = EncodeError::NoRoom {
+        needed: bytes.len(),
+        room: small.len(),
+    };
+    assert_eq!(encode(&mut &mut small[..]), Err(error));
+    assert_eq!(small, vec![0; bytes.len() - 1]);
 }

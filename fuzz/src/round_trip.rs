@@ -6,8 +6,8 @@ use amqp_codec::{
 };
 use arbitrary::{Arbitrary, Unstructured};
 
-use crate::encoded;
-use crate::tables::check_table;
+use crate::answers::{entries_of, plain};
+use crate::{check_room, encoded, model};
 
 #[derive(Debug, Arbitrary)]
 enum Case<'a> {
@@ -37,7 +37,7 @@ pub fn round_trip(data: &[u8]) {
             Case::Frame(frame) => check_frame(&frame, &limits),
             Case::Raw(raw, limits) => check_raw(&raw, &limits),
             Case::Header(header) => check_header(header),
-            Case::Table(table) => check_table(&table),
+            Case::Table(table) => check_value(&table.into()),
             Case::Value(value) => check_value(&value),
             Case::Array(array) => check_value(&array.into()),
             Case::Content {
@@ -70,20 +70,6 @@ fn parsed<'a>(bytes: &'a [u8], limits: &Limits) -> (RawFrame<'a>, usize) {
     parsed.expect("a whole one")
 }
 
-/// A buffer of the right size is filled, and one that is too small by a byte is left as it is.
-fn check_room(bytes: &[u8], encode: impl Fn(&mut &mut [u8]) -> Result<(), EncodeError>) {
-    let mut right = vec![0; bytes.len()];
-    assert_eq!(encode(&mut &mut right[..]), Ok(()));
-    assert_eq!(right, bytes);
-    let mut small = vec![0; bytes.len() - 1];
-    let error = EncodeError::NoRoom {
-        needed: bytes.len(),
-        room: small.len(),
-    };
-    assert_eq!(encode(&mut &mut small[..]), Err(error));
-    assert!(small.iter().all(|byte| *byte == 0));
-}
-
 /// A frame that may be nonsense: it is parsed as it is, or refused.
 fn check_raw(raw: &RawFrame<'_>, limits: &Limits) {
     let bytes = encoded(|bytes| raw.encode(bytes));
@@ -109,15 +95,17 @@ fn check_header(header: ProtocolHeader) {
     assert!(RawFrame::parse(&bytes, &Limits::default()).is_err());
 }
 
-/// In a table; by what is encoded and shown, for what is not a number is not equal to itself.
+/// The model and the codec both read what the codec has written of a value.
 fn check_value(value: &Value<'_>) {
+    let entries: model::Entries = vec![(b"key".to_vec(), plain(value))];
     let table = Table::from([(short!("key"), value.clone())]);
     let bytes = table.as_bytes();
+    assert_eq!(
+        model::read_table(bytes, &Limits::default()).as_ref(),
+        Ok(&entries)
+    );
     let decoded = Table::decode(bytes, &Limits::default()).expect("one more level than eight");
-    let found = decoded.get("key").expect("the only entry");
-    assert_eq!(format!("{found:?}"), format!("{value:?}"));
-    assert_eq!(Table::from([(short!("key"), found)]).as_bytes(), bytes);
-    check_table(&decoded);
+    assert_eq!(entries_of(&decoded), entries);
 }
 
 /// A message in frames: none is too large, and together they are the message.

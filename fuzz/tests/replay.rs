@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use amqp_codec::conversation::{Peer, Violation, seed};
-use amqp_fuzz::{Difference, EXPLAINED, TARGETS, explain};
+use amqp_fuzz::TARGETS;
 
 /// As much as a main thread has, where libFuzzer runs the targets.
 const STACK: usize = 8 << 20;
@@ -76,8 +76,8 @@ macro_rules! replay {
 }
 
 replay! {
-    frames methods properties tables content round_trip uri connection server differential capture
-    certificates
+    frames framed methods properties tables matching content round_trip uri connection server
+    differential capture certificates
 }
 
 /// The files and folders in a folder, without what follows the point.
@@ -142,19 +142,4 @@ fn the_client_answers_violations_with_their_codes() {
         println!("{violation:?}: {count} of 20");
         assert!(count >= 5, "{violation:?}: {count}");
     }
-}
-
-/// What explains nothing any more is to go.
-#[test]
-fn every_explained_difference_is_met() {
-    let mut met = BTreeSet::new();
-    for file in files("corpus", "differential") {
-        let input = fs::read(&file).expect("readable");
-        let difference = on_a_main_stack(move || explain(&input));
-        if let Some(Difference::Explained(explained)) = difference {
-            met.insert(explained.name);
-        }
-    }
-    let all: BTreeSet<_> = EXPLAINED.iter().map(|explained| explained.name).collect();
-    assert_eq!(met, all);
 }

@@ -1,4 +1,4 @@
-//! Writes `amqp-codec/src/generated` and `fuzz/dictionaries/amqp.dict`, or with `--check` tells whether they are up to
+//! Writes `amqp-codec/src/generated` and the data of the fuzz targets, or with `--check` tells whether they are up to
 //! date.
 
 use std::error::Error;
@@ -7,7 +7,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use amqp_spec::{BASE, RABBITMQ, dictionary, emit, load};
+use amqp_spec::{BASE, RABBITMQ, dictionary, emit, load, reference};
 
 fn main() -> ExitCode {
     let check = match std::env::args().skip(1).collect::<Vec<_>>().as_slice() {
@@ -52,6 +52,7 @@ fn run(check: bool) -> Result<Vec<String>, Box<dyn Error>> {
         "fuzz/dictionaries/amqp.dict".into(),
         dictionary(&spec, &layer),
     ));
+    files.push(("fuzz/src/model/generated.rs".into(), reference(&spec)));
 
     let mut stale = Vec::new();
     for (name, content) in files {

@@ -1,11 +1,11 @@
-//! The checked-in source of the method types, and the fuzzers' dictionary, are what the data gives.
+//! The checked-in source of the method types, and the data of the fuzz targets, are what the data gives.
 
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use amqp_spec::{BASE, RABBITMQ, dictionary, emit, load};
+use amqp_spec::{BASE, RABBITMQ, dictionary, emit, load, reference};
 
 fn generated() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../amqp-codec/src/generated")
@@ -66,6 +66,17 @@ fn the_dictionary_is_what_the_data_gives() -> Result<(), Box<dyn Error>> {
     ] {
         assert!(checked_in.lines().any(|line| line == word), "{word}");
     }
+    Ok(())
+}
+
+#[test]
+fn the_model_of_the_fuzz_targets_has_the_present_data() -> Result<(), Box<dyn Error>> {
+    let (spec, _) = load(BASE, RABBITMQ)?;
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/src/model/generated.rs");
+    assert!(
+        fs::read_to_string(path)? == reference(&spec),
+        "fuzz/src/model/generated.rs is not what the data gives; run `cargo run -p amqp-spec`"
+    );
     Ok(())
 }
 

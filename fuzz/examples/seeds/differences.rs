@@ -1,4 +1,4 @@
-//! Frames that the codec and amq-protocol do not agree about: one for each difference that the target explains.
+//! Frames that the codec and amq-protocol treat differently, at least in some of its versions.
 
 use amqp_codec::{RawFrame, Table, basic, frame, queue, short};
 
@@ -40,6 +40,7 @@ pub(super) fn all() -> Result<Vec<(&'static str, Vec<u8>)>, amqp_codec::EncodeEr
         ("repeated key", repeated_key),
         ("heartbeat on a channel", heartbeat_on_a_channel),
         ("limits", declare(&nested(65))),
+        ("empty at the limit", declare(&nested(64))),
         ("heartbeat with a payload", b"\x03payload".to_vec()),
         ("weight", header(1, b"\0\0")),
         ("undefined property flags", header(0, b"\0\x02")),

@@ -2,6 +2,7 @@
 //! this folder. The targets that make up values of the fuzzer's bytes begin with what was found for them.
 
 mod differences;
+mod edges;
 mod streams;
 mod uris;
 
@@ -11,8 +12,8 @@ use std::path::{Path, PathBuf};
 
 use amqp_codec::conversation::{self, Violation};
 use amqp_codec::{
-    Frame, Limits, Method, MethodFields, ProtocolHeader, RawFrame, basic, channel, connection,
-    frame, short,
+    Frame, Limits, Method, MethodFields, ProtocolHeader, RawFrame, access, basic, channel,
+    connection, frame, short,
 };
 use rustls_pki_types::pem::{PemObject, SectionKind};
 
@@ -31,9 +32,9 @@ fn main() -> Done {
         streams.push((name.to_owned(), stream));
     }
     for (name, stream) in &streams {
-        // How long the reads are: 1, 8, 31 and 256 bytes in turn.
-        seed("frames", name, &[&[0, 7, 30, 255], &stream[..]])?;
+        edges::stream(name, stream, edges::Reading::default())?;
     }
+    edges::all()?;
     payloads(&streams)?;
     conversations()?;
     certificates()?;
@@ -146,15 +147,6 @@ fn payloads(streams: &[Named]) -> Done {
         // Up to 8 levels and 200 entries.
         seed("tables", &number.to_string(), &[&[8, 200], content])?;
     }
-    // Of eight arrays inside each other the innermost one has no entry that would be a level, nor one to be counted.
-    let nested = [b"\0", &streams::nested(8)[..]].concat();
-    for (name, limits) in [
-        ("as-deep-as-may-be", [8, 8]),
-        ("too-deep", [7, 8]),
-        ("too-long", [8, 7]),
-    ] {
-        seed("tables", name, &[&limits, &nested])?;
-    }
     Ok(())
 }
 
@@ -172,6 +164,8 @@ fn rare_methods() -> Result<Vec<u8>, amqp_codec::EncodeError> {
     put(&channel::FlowOk::default(), &mut bytes)?;
     put(&basic::Nack::default(), &mut bytes)?;
     put(&basic::RecoverAsync::default(), &mut bytes)?;
+    put(&access::Request::default(), &mut bytes)?;
+    put(&access::RequestOk::default(), &mut bytes)?;
     Ok(bytes)
 }
 

@@ -1,4 +1,4 @@
-//! Generates the Rust source in `amqp-codec/src/generated`, and a dictionary for fuzzers, from a checked
+//! Generates the Rust source in `amqp-codec/src/generated`, and the data of the fuzz targets, from a checked
 //! [`Specification`].
 //!
 //! Each class has a file (`class`), and so have the [reply codes](`constants`). `mod.rs` has what concerns all methods
@@ -13,11 +13,13 @@ mod doc;
 mod grammar;
 mod method;
 mod names;
+mod reference;
 mod wire;
 
 use proc_macro2::TokenStream;
 
 pub use dictionary::dictionary;
+pub use reference::reference;
 
 use crate::model::{Layer, Specification};
 

@@ -1,45 +1,27 @@
+mod kept;
+mod steps;
+
 use amqp_codec::basic::Properties;
-use amqp_codec::content::{BodyBuffers, Content, ContentError, SmallContent};
+use amqp_codec::content::{Content, ContentError, SmallContent};
 use amqp_codec::{Assembler, ContentHeader, Limits};
-use arbitrary::{Arbitrary, Unstructured};
+use arbitrary::Unstructured;
 use bytes::Bytes;
 
 use crate::encoded;
+use crate::model::{self, BASIC};
+use kept::Kept;
+use steps::{Offset, SMALL_BODY, Source, Step};
 
-/// The class whose methods carry content.
-const BASIC: u16 = 60;
-
-/// A frame on one of a few channels.
-#[derive(Debug, Arbitrary)]
-enum Step<'a> {
-    Method,
-    Start {
-        strings: [&'a [u8]; 4],
-    },
-    /// A correct body.
-    Header {
-        size: u16,
-        properties: Properties<'a>,
-    },
-    OddHeader(ContentHeader<'a>),
-    Body {
-        len: u16,
-        fill: u8,
-        shared: bool,
-    },
-    /// The missing bytes, and this many more.
-    Rest {
-        too_many: u8,
-    },
-}
+/// A larger body is announced, but not sent.
+const LARGEST_SENT: u64 = 1 << 17;
 
 /// Contents on several channels with interleaved frames. Each is assembled, or fails, as on its channel alone.
 pub fn content(data: &[u8]) {
     let mut u = Unstructured::new(data);
-    let Ok(body_max) = u.arbitrary::<u32>() else {
+    let Ok(body_max) = u.arbitrary::<u16>() else {
         return;
     };
-    let limits = Limits::default().body_max(u64::from(body_max >> 8));
+    let limits = Limits::default().body_max(u64::from(body_max) * 3);
     let mut channels: [Channel<'_>; 3] = Default::default();
     let mut starts = 0;
     while !u.is_empty() {
@@ -50,13 +32,18 @@ pub fn content(data: &[u8]) {
         let index = usize::from(channel) % channels.len();
         channels[index].take(step, starts, &limits);
     }
+    for channel in channels {
+        channel.kept.check();
+    }
 }
 
 /// An assembler, and its expected state.
 #[derive(Default)]
 struct Channel<'a> {
     assembler: Assembler<u32>,
-    buffers: Option<BodyBuffers>,
+    kept: Kept,
+    /// The body frames so far. Each has other bytes.
+    frames: u8,
     expected: Expected<'a>,
 }
 
@@ -99,27 +86,52 @@ impl<'a> Channel<'a> {
             Step::Header { size, properties } => {
                 let header = ContentHeader {
                     class_id: BASIC,
-                    body_size: size.into(),
+                    body_size: size.bytes(limits),
                     properties,
                 };
                 self.header(&header, limits);
             }
             Step::OddHeader(header) => self.header(&header, limits),
-            Step::Body { len, fill, shared } => self.body(&vec![fill; len.into()], shared, limits),
-            Step::Rest { too_many } => {
-                if let Expected::Body { body, size, .. } = &self.expected
-                    // The limit of memory for bytes that are sent at once.
-                    && *size < 1 << 20
-                {
-                    let len = *size as usize - body.len() + usize::from(too_many);
-                    self.body(&vec![too_many; len], true, limits);
+            Step::Body { len, source } => self.body(len.into(), source, limits),
+            Step::Rest { offset, source } => {
+                if let Expected::Body { body, size, .. } = &self.expected {
+                    self.body(offset.added_to(size - body.len() as u64), source, limits);
                 }
             }
+            Step::Message {
+                size,
+                first_part,
+                source,
+            } => {
+                let (strings, properties, offset) =
+                    ([&b"name"[..]; 4], Properties::EMPTY, Offset::Exact);
+                let len: u16 = first_part.min(size.bytes(limits) as u16);
+                for step in [
+                    Step::Start { strings },
+                    Step::Header { size, properties },
+                    Step::Body { len, source },
+                    Step::Rest { offset, source },
+                ] {
+                    self.take(step, method, limits);
+                }
+            }
+            Step::Reset => {
+                self.assembler.reset();
+                self.expected = Expected::Method;
+            }
+            Step::DropBody => {
+                if let Some((body, copy)) = self.kept.bodies.pop_front() {
+                    assert_eq!(body, copy);
+                }
+            }
+            Step::ReleaseBuffers => self.kept.buffers.release_idle(),
         }
-        assert_eq!(
-            self.assembler.is_idle(),
-            matches!(self.expected, Expected::Method)
-        );
+        let in_progress: Option<u32> = match &self.expected {
+            Expected::Method => None,
+            Expected::Header(started) | Expected::Body { started, .. } => Some(started.method),
+        };
+        assert_eq!(self.assembler.method_mut().copied(), in_progress);
+        assert_eq!(self.assembler.is_idle(), in_progress.is_none());
     }
 
     fn start(&mut self, started: Started<'a>) {
@@ -130,7 +142,7 @@ impl<'a> Channel<'a> {
                 self.expected = Expected::Header(started);
             }
             Expected::Header(_) | Expected::Body { .. } => {
-                assert_eq!(result, Err(ContentError::UnexpectedMethod));
+                check_error(result.err(), Some(ContentError::UnexpectedMethod));
             }
         }
     }
@@ -161,21 +173,30 @@ impl<'a> Channel<'a> {
                 self.check(result, limits);
             }
             (expected, before) => {
-                assert_eq!(result.err(), expected.err());
+                check_error(result.err(), expected.err());
                 self.expected = before;
             }
         }
     }
 
-    fn body(&mut self, payload: &[u8], shared: bool, limits: &Limits) {
-        let source = Bytes::copy_from_slice(payload);
-        let buffers: &mut BodyBuffers = self.buffers.get_or_insert(BodyBuffers::new(1 << 20));
-        let result = match shared {
-            true => self.assembler.body(&source, Some(&source)),
-            false => self.assembler.body_in(payload, None, buffers),
+    fn body(&mut self, len: u64, source: Source, limits: &Limits) {
+        if len > LARGEST_SENT {
+            return;
+        }
+        self.frames = self.frames.wrapping_add(1);
+        let frame: Bytes = pattern(self.frames, len as usize + 8).into();
+        let payload: &[u8] = &frame[7..frame.len() - 1];
+        let result = match source {
+            Source::Borrowed => self
+                .assembler
+                .body_in(payload, None, &mut self.kept.buffers),
+            Source::Shared => self.assembler.body(payload, Some(&frame)),
+            Source::Elsewhere => self
+                .assembler
+                .body(payload, Some(&frame.slice(..frame.len() - 2))),
         };
         let Expected::Body { body, size, .. } = &mut self.expected else {
-            assert_eq!(result.err(), Some(ContentError::UnexpectedBody));
+            check_error(result.err(), Some(ContentError::UnexpectedBody));
             return;
         };
         let received = body.len() as u64 + payload.len() as u64;
@@ -184,7 +205,7 @@ impl<'a> Channel<'a> {
                 size: received,
                 announced: *size,
             };
-            assert_eq!(result.err(), Some(error));
+            check_error(result.err(), Some(error));
             return;
         }
         body.extend_from_slice(payload);
@@ -206,26 +227,54 @@ impl<'a> Channel<'a> {
         else {
             return;
         };
-        is_as_sent(found, &started, &properties, &body);
+        let found: Bytes = is_as_sent(found, &started, &properties, &body);
 
-        let mut header = [BASIC.to_be_bytes(), [0; 2]].concat();
-        header.extend(size.to_be_bytes());
-        header.extend(&properties);
-        let whole = SmallContent::new(&header, &body, limits);
-        let small = 1..=Assembler::<u32>::SMALL_BODY;
-        assert_eq!(whole.is_some(), small.contains(&body.len()));
+        let header: Vec<u8> = model::write_header(size, &properties);
+        let small =
+            |body, body_max: u64| SmallContent::new(&header, body, &limits.body_max(body_max));
+        let whole: Option<SmallContent<'_>> = small(&body, size);
+        assert_eq!(whole.is_some(), (1..=SMALL_BODY).contains(&size));
         if let Some(whole) = whole {
             let found = Content::from_small(started.method, &started.strings, &whole);
             is_as_sent(found, &started, &properties, &body);
+            assert_eq!(
+                (small(&body, size - 1), small(&body[1..], size)),
+                (None, None)
+            );
+        }
+        if size > SMALL_BODY && self.kept.bodies.len() < 16 {
+            self.kept.bodies.push_back((found, body));
         }
     }
 }
 
-fn is_as_sent(found: Content<u32>, started: &Started<'_>, properties: &[u8], body: &[u8]) {
+/// Bytes that differ with `first` and with their place.
+fn pattern(first: u8, len: usize) -> Vec<u8> {
+    let period: Vec<u8> = (0..13)
+        .map(|place: u8| first.wrapping_add(place * 19))
+        .collect();
+    let mut bytes: Vec<u8> = period.repeat(len / period.len() + 1);
+    bytes.truncate(len);
+    bytes
+}
+
+fn check_error(found: Option<ContentError>, expected: Option<ContentError>) {
+    assert_eq!(found, expected);
+    let code = |error: ContentError| match error {
+        ContentError::TooLarge { .. } => 311,
+        ContentError::BodyTooLong { .. } => 501,
+        _ => 505,
+    };
+    assert_eq!(found.map(|error| error.reply_code().0), expected.map(code));
+}
+
+/// Returns the body.
+fn is_as_sent(found: Content<u32>, started: &Started<'_>, properties: &[u8], body: &[u8]) -> Bytes {
     assert_eq!(found.method, started.method);
     for (index, string) in started.strings.iter().enumerate() {
         assert_eq!(found.string(index), *string);
     }
+    assert_eq!(found.string(started.strings.len()), b"");
     assert_eq!(found.encoded_properties(), properties);
     assert_eq!(Properties::decode(properties), Ok(found.properties()));
     assert_eq!(found.body(), body);
@@ -233,7 +282,9 @@ fn is_as_sent(found: Content<u32>, started: &Started<'_>, properties: &[u8], bod
     let strings: usize = started.strings.iter().map(|string| string.len()).sum();
     assert_eq!(found.size(), strings + properties.len() + body.len());
     let _ = format!("{found:?}");
+    assert_eq!(found.clone().map(drop).take_body(), body);
     let (method, owned, rest) = found.into_parts();
     assert_eq!((method, &rest[..]), (started.method, body));
     assert_eq!(encoded(|bytes| owned.encode(bytes)), properties);
+    rest
 }

@@ -1,0 +1,18 @@
+//! A second reading of the wire, which gives the targets their expected answers. It is slow and
+//! recursive, and takes only the types of errors and limits from the codec.
+
+mod frames;
+#[rustfmt::skip]
+mod generated;
+mod payloads;
+mod reader;
+mod spec;
+mod tables;
+
+pub(crate) use frames::{BODY, HEADER, HEARTBEAT, METHOD};
+pub(crate) use frames::{check_payload, read_frame, reply_code, write_frame, write_message};
+pub(crate) use generated::{PROPERTIES, REPLY_CODES};
+pub(crate) use payloads::{BASIC, FIXED_FIELDS, Field, Header, Method, write_header};
+pub(crate) use payloads::{read_header, read_method, read_properties};
+pub(crate) use spec::{CodeKind, FieldSpec, MethodSpec, Type};
+pub(crate) use tables::{Entries, Plain, read_table, split_entries, tight_limits, write_table};

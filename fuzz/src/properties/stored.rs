@@ -1,0 +1,53 @@
+//! The record in which a broker stores a message.
+
+use amqp_codec::server::{Message, StoredError};
+use amqp_codec::{DecodeError, Limits};
+
+use crate::model::{self, Field};
+
+const BODY: &[u8] = b"body";
+
+/// Checks a record with these bytes as its properties, and damaged copies of it.
+pub(super) fn check_stored(properties: &[u8]) {
+    let mut record: Vec<u8> = b"\x01\x02ex\x03key".to_vec();
+    for part in [properties, BODY] {
+        record.extend_from_slice(&(part.len() as u64).to_be_bytes());
+        record.extend_from_slice(part);
+    }
+    let error = |record: &[u8]| Message::from_stored(record.to_vec()).err();
+    assert_eq!(
+        error(&record),
+        fault(properties).map(StoredError::Properties)
+    );
+    if let Ok(message) = Message::from_stored(record.clone()) {
+        assert_eq!(message.exchange(), "ex");
+        assert_eq!(message.routing_key(), "key");
+        assert_eq!(message.raw_properties().as_bytes(), properties);
+        assert_eq!(message.body(), BODY);
+        assert_eq!(message.to_stored(), record);
+    }
+
+    let choice: u8 = properties.last().copied().unwrap_or(0);
+    for len in [usize::from(choice) % record.len(), record.len() - 1] {
+        assert_eq!(error(&record[..len]), Some(StoredError::Truncated));
+    }
+    assert_eq!(
+        error(&[&record[..], &[choice]].concat()),
+        Some(StoredError::TrailingBytes)
+    );
+    for version in [0, choice.max(2)] {
+        record[0] = version;
+        assert_eq!(error(&record), Some(StoredError::UnknownVersion(version)));
+    }
+}
+
+/// No limit applies to stored headers.
+fn fault(properties: &[u8]) -> Option<DecodeError> {
+    match model::read_properties(properties) {
+        Ok(fields) => fields.into_iter().find_map(|field| match field? {
+            Field::Table(content) => model::read_table(content, &Limits::UNLIMITED).err(),
+            Field::Bit(_) | Field::Number(_) | Field::Text(_) => None,
+        }),
+        Err(error) => Some(error),
+    }
+}
