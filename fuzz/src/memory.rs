@@ -32,6 +32,7 @@ impl Memory {
     }
 
     /// The allocated bytes since then, including those that were freed.
+    #[cfg(feature = "client")]
     pub(crate) fn asked_for(&self) -> usize {
         Memory::now().allocated - self.allocated
     }

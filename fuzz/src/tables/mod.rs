@@ -48,7 +48,10 @@ fn check_reading(table: &Table<'_>, entries: &Entries) {
     );
     assert_eq!(table.encoded_len(), with_length.len());
     let rebuilt: Table<'_> = table.iter().collect();
-    assert_eq!(rebuilt.as_bytes(), model::write_table(entries));
+    assert_eq!(
+        model::read_table(rebuilt.as_bytes(), &Limits::UNLIMITED).as_ref(),
+        Ok(entries)
+    );
 
     for ((key, value), (_, expected)) in table.iter().zip(entries) {
         check_value(&value, expected);
