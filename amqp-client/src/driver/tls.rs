@@ -27,6 +27,7 @@ use tokio_rustls::rustls::{
 use crate::config::{Tls, TlsConfigError};
 use crate::error::{CloseCause, NO_COMMON_ALGORITHM, TlsError, TlsReason};
 
+mod base64;
 mod certificate;
 #[cfg(feature = "encrypted-keys")]
 mod encrypted;

@@ -1,6 +1,8 @@
 //! The client's readers of PEM and X.509. They are private, so their sources are compiled here too.
 #![allow(dead_code, reason = "the client has more callers")]
 
+#[path = "../../../amqp-client/src/driver/tls/base64.rs"]
+mod base64;
 #[path = "../../../amqp-client/src/driver/tls/certificate.rs"]
 mod certificate;
 mod file;

@@ -7,7 +7,6 @@ use p12_keystore::{Pkcs12Archive, Pkcs12Limits};
 use pkcs5::EncryptionScheme;
 use pkcs5::pbes2::ScryptParams;
 
-use super::pem::malformed;
 use super::traditional::{self, Failure};
 use crate::auth::Secret;
 use crate::config::{Pem, TlsConfigError};
@@ -79,7 +78,10 @@ impl Encrypted<'_> {
     pub(super) fn traditional(&self) -> Result<Secret, TlsConfigError> {
         let passphrase: &[u8] = self.passphrase.map(Secret::reveal).unwrap_or_default();
         traditional::decrypt(self.data, passphrase).map_err(|failure| match failure {
-            Failure::Damaged => malformed(self.origin, "the encrypted key is damaged"),
+            Failure::Damaged => TlsConfigError::Malformed {
+                origin: self.origin.to_string(),
+                text: "the encrypted key is damaged".to_owned(),
+            },
             Failure::UnknownCipher => TlsConfigError::Format {
                 origin: self.origin.to_string(),
                 format: "OpenSSL's traditional encrypted format, with an unsupported cipher",

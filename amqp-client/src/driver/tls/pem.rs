@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use der::asn1::AnyRef;
 use der::{Decode, Tag, Tagged};
-use tokio_rustls::rustls::pki_types::pem::{PemObject, SectionKind};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use zeroize::Zeroizing;
 
+use super::base64::{decode, is_base64};
 use super::certificate::{Certificate, first_fields};
 #[cfg(feature = "encrypted-keys")]
 use super::encrypted::{Encrypted, first_key};
@@ -344,24 +344,6 @@ fn has_remains(gap: &str) -> bool {
         "END CERTIFICATE",
     ];
     markers.iter().any(|it| gap.contains(it)) || gap.split(|it| !is_base64(it)).any(is_body)
-}
-
-fn is_base64(char: char) -> bool {
-    char.is_ascii_alphanumeric() || matches!(char, '+' | '/' | '=')
-}
-
-/// Decodes base64. rustls has a decoder whose time does not depend on a key, but offers it only for PEM.
-pub(super) fn decode(body: &str) -> Option<Secret> {
-    let digits = || body.chars().filter(|it| !it.is_ascii_whitespace());
-    if !digits().all(is_base64) {
-        return None;
-    }
-    let mut pem: Zeroizing<String> = Zeroizing::new(String::with_capacity(body.len() + 64));
-    pem.push_str("-----BEGIN PRIVATE KEY-----\n");
-    pem.extend(digits());
-    pem.push_str("\n-----END PRIVATE KEY-----\n");
-    let (_, bytes) = <(SectionKind, Vec<u8>)>::from_pem_slice(pem.as_bytes()).ok()?;
-    Some(bytes.into())
 }
 
 pub(super) fn malformed(origin: &Pem, text: impl Into<String>) -> TlsConfigError {

@@ -11,7 +11,7 @@ use des::TdesEde3;
 use md5::{Digest, Md5};
 use zeroize::Zeroizing;
 
-use super::pem::decode;
+use super::base64::decode;
 use crate::auth::Secret;
 
 /// The salt is the start of the initialisation vector.
