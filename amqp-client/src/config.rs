@@ -284,6 +284,9 @@ impl ConnectOptions {
     /// Accepts body frames that the protocol forbids, but that RobustMQ sends: an empty one after an empty body, and
     /// one above the negotiated `frame_max`. The smaller of [`Limits::message_bytes`] and [`Limits::assembly_bytes`]
     /// then limits a body frame. By default, such a frame closes the connection.
+    ///
+    /// A frame above that limit still closes it, because only a body in several frames can be
+    /// skipped. So does a method between the frames of a message.
     pub fn lenient_body_frames(mut self) -> Self {
         self.has_lenient_body_frames = true;
         self

@@ -43,13 +43,18 @@
 //! |---|---|---|
 //! | a received message | [`client::Delivery`] | [`Delivery`] |
 //! | settling it elsewhere | [`client::Acker`] | [`Acker`] |
+//! | the result of `ack` | [`client::Settled`], which says if it came too late | a `Result` with an [`error::UsageError`] |
 //! | a stream of deliveries | [`Subscription`] | [`Consumer`] |
 //! | publishing with confirms | [`Publisher`] | [`ConfirmChannel`] |
+//! | a [`Message`] is by default | persistent, and with a `Publisher` also mandatory | neither |
 //! | the outcome of a publish | [`client::Published`] or [`client::PublishFailure`] | [`Outcome`] |
+//! | a publish that was not sent | [`client::PublishFailure`] too | [`error::PublishError`] |
+//! | a failed declaration | [`client::TopologyError`] | [`Error`] |
 //! | transactions | [`client::Transaction`] | [`TxChannel`] |
 //! | options | [`ClientOptions`] | [`ConnectOptions`] |
 //! | events | [`client::ClientEvent`] | [`Event`] |
 //!
+//! Both layers use [`error::CommitError`] for a commit, and [`Error`] for most other calls.
 //! The sans-IO layer has its own [`proto::Connection`], [`proto::Delivery`] and [`proto::Event`].
 //!
 //! # Features
@@ -72,8 +77,9 @@
 //!
 //! - Publishes and acks are buffered. Await `close` or `flush` before your program exits, or the
 //!   unwritten ones are lost. Only a confirm [proves](guide::guarantees) that a message arrived.
-//! - Poll the futures in a tokio runtime with time enabled. Elsewhere a call panics when it has to
-//!   wait, as tokio's timers do.
+//! - Poll the futures in a tokio runtime with I/O and time enabled. Another executor must hold the
+//!   guard of that runtime's `enter`, or most calls panic, as tokio's timers do. The guide has
+//!   [a program](guide::running#blocking-code-and-other-executors), also for blocking code.
 //! - No call waits forever for an answer, because [`ConnectOptions`] sets deadlines. You can also
 //!   drop any future; its method describes the effect under "Cancel safety".
 //! - Names and routing keys have at most 255 bytes. Calls accept `&str`, `String` or

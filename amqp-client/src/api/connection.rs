@@ -143,8 +143,8 @@ impl Connection {
     /// channels, including those that are dropped or closing. [`Channel::flush`] says what that
     /// promises.
     ///
-    /// On RabbitMQ 3.10, publishes without confirms to a quorum queue can be lost even after this
-    /// call has succeeded.
+    /// Before RabbitMQ 3.13, publishes without confirms to a quorum queue can be lost even after
+    /// this call has succeeded.
     ///
     /// # Errors
     /// The connection is not open or ends, or a channel gets no reply in time.
@@ -170,10 +170,10 @@ impl Connection {
     ///
     /// The client treats a clean end of the stream (EOF) like close-ok, but a connection reset is an error. An EOF may
     /// come from a proxy rather than the broker, so a successful close does not prove that your messages have arrived.
-    /// Only a confirm proves that.
+    /// Only a confirm proves that, and nothing proves it for your last acks.
     ///
-    /// On RabbitMQ 3.10, publishes without confirms to a quorum queue can be lost even after this
-    /// call has succeeded.
+    /// Before RabbitMQ 3.13, publishes without confirms to a quorum queue can be lost even after
+    /// this call has succeeded.
     ///
     /// # Errors
     /// The connection ended in another way: the server closed it first, the transport failed, or the server did not

@@ -214,8 +214,9 @@ impl Consume {
 /// The stream passes over a message that is [too large](crate::error::MessageTooLarge), with a warning in the log and an
 /// [`Event::MessageTooLarge`](crate::Event::MessageTooLarge). Such a message keeps its place in the prefetch limit. The
 /// one that fills the limit is also returned as an error, because no more deliveries can arrive.
+/// [`Delivery::ack_multiple`] and its like leave such a message unsettled.
 ///
-/// Deliveries from a RabbitMQ stream queue can only be acked, because RabbitMQ before 4.0 ends the connection if such a
+/// Deliveries from a RabbitMQ stream queue can only be acked, because RabbitMQ before 3.13 ends the connection if such a
 /// delivery is requeued or rejected.
 pub struct Consumer {
     core: Arc<ChannelCore>,

@@ -55,16 +55,16 @@ impl<M> Channel<M> {
     /// RabbitMQ holds back settlements for a busy quorum queue, and no reply tells for how long.
     /// Once more than 15 settlements have added up, or fewer behind many publishes to their queue,
     /// a flush therefore also waits 200 milliseconds, unless this connection has declared the queue
-    /// as classic or as a stream. A queue that needs longer may deliver those messages again.
-    /// [`close`](Self::close) is safer, because it cancels the consumers first.
+    /// as classic or as a stream, and not passively. A queue that needs longer may deliver those
+    /// messages again. [`close`](Self::close) is safer, because it cancels the consumers first.
     ///
     /// Fewer settlements cause the pause if they add up to 32 with the unconfirmed publishes to
     /// their queue. Publishes through a named exchange count only if the queue is declared as a
     /// quorum queue, which may be done passively. Otherwise acks behind many such publishes can be
     /// lost despite a flush.
     ///
-    /// On RabbitMQ 3.10, publishes without confirms to a quorum queue can be lost even after this
-    /// call has succeeded.
+    /// Before RabbitMQ 3.13, publishes without confirms to a quorum queue can be lost even after
+    /// this call has succeeded.
     ///
     /// # Errors
     /// The channel or connection is not open or ends, for example because the broker refuses a
@@ -90,15 +90,17 @@ impl<M> Channel<M> {
     /// Otherwise a quorum queue could miss acks, and would count the unread deliveries as failed. No reply confirms the
     /// acks that follow the last cancel or get, so a channel that has sent many pauses as a
     /// [`flush`](Self::flush) does. From RabbitMQ 4.3 on, it also pauses after it has cancelled a
-    /// consumer of a known quorum queue, unless the prefetch was between 1 and 15.
+    /// consumer of a known quorum queue, unless the prefetch was between 1 and 15. Before 4.3, it
+    /// does so only if an ack or a reject has followed the cancel. A queue that needs longer than
+    /// the pause redelivers those messages, so `Ok` does not prove that the last acks took effect.
     ///
     /// Outside confirm mode, `close` does not wait for publishes, so messages that the broker returns after this call are
     /// lost. To receive those messages, await a synchronous method such as a passive
     /// [`queue_declare`](Self::queue_declare) before closing. The broker sends the returns for earlier publishes before
     /// it replies to that method.
     ///
-    /// On RabbitMQ 3.10, publishes without confirms to a quorum queue can be lost even after this
-    /// call has succeeded.
+    /// Before RabbitMQ 3.13, publishes without confirms to a quorum queue can be lost even after
+    /// this call has succeeded.
     ///
     /// # Errors
     /// The channel or connection had ended already, or the broker ends it during this call, for example because it
@@ -143,7 +145,7 @@ impl<M> Channel<M> {
     /// The client refuses to declare the default exchange. It also refuses a name that begins with `amq.`, unless the
     /// declaration is passive or the exchange is predefined. The server reports 404 if a passive declaration finds no
     /// exchange, and 406 if the exchange exists with different options or the type is unknown. For an unknown type,
-    /// RabbitMQ before 4.0 closes the connection with 503 instead.
+    /// RabbitMQ before 3.13.3 closes the connection with 503 instead.
     ///
     /// # Cancel safety
     /// If the future is dropped, a method that was already sent still takes effect.
@@ -312,7 +314,7 @@ impl<M> Channel<M> {
     /// avoid this, give all consumers of the channel the same prefetch.
     ///
     /// # Errors
-    /// The channel or connection ended. RabbitMQ 3.10 and 4.0 close the connection (540) if a channel with a shared
+    /// The channel or connection ended. RabbitMQ before 4.3 closes the connection (540) if a channel with a shared
     /// limit consumes from a quorum queue.
     ///
     /// # Cancel safety

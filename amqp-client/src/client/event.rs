@@ -85,6 +85,9 @@ pub enum ClientEvent {
     /// - The retention of a stream has removed unread messages.
     /// - A worker on a stream has stopped, and could not park a failed message.
     /// - A retry queue or parked queue that a worker has declared has vanished.
+    ///
+    /// With `no_ack`, a delivery that follows the broker's cancel is dropped without this event,
+    /// like the rest of its deleted queue.
     #[non_exhaustive]
     MessagesLost {
         /// The queue of the subscription, or the one that has vanished.

@@ -14,7 +14,10 @@ use crate::error::{NoControls, OneLine, short_text};
 /// The health of a client, for example to answer a health check. Returned by [`Client::health`](crate::client::Client::health).
 ///
 /// The built-in checks cover the connection, the publishers' channels, the consumers, the topology, and whether the
-/// broker has blocked the connection. The caller can add further checks, each with a limit:
+/// broker has blocked the connection. They do not poll the broker, so a queue that is down counts
+/// only once the client has failed to use or restore it.
+///
+/// The caller can add further checks, each with a limit:
 ///
 /// ```no_run
 /// use std::time::Duration;

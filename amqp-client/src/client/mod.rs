@@ -37,7 +37,7 @@
 //! | the broker restarts | is repeated with the same id, after its route is restored | is delivered again, if the queue is durable and the message persistent | continues after its queue is restored |
 //! | the broker blocks publishers | waits; fails at the deadline with [`NotSentReason::Blocked`], or with `Unknown` if it was sent before connection.blocked arrived | can be acked, but see below | continues, but see below |
 //! | LavinMQ is low on disk space | waits, as when the broker blocks publishers | stays valid | continues |
-//! | the client closes | is confirmed if it is in flight, and otherwise fails with [`NotSentReason::ClientClosed`] | the client waits until its ack is in effect | ends, and requeues its unread deliveries |
+//! | the client closes | is confirmed if it is in flight, and otherwise fails with [`NotSentReason::ClientClosed`] | the client waits until it is settled, and sends its ack | ends, and requeues its unread deliveries |
 //!
 //! A subscription does not hand out the unread deliveries of a consumer that was interrupted,
 //! unless they need no ack. What "delivered again" means depends on the queue, and a deleted queue
@@ -147,8 +147,11 @@ use worker::state::WorkerState;
 /// clones, publishers and subscriptions are dropped. In the latter case the connection stays open so that the
 /// application can settle the deliveries that it still holds.
 ///
-/// The client's tasks run on the tokio runtime that created it, so any other runtime may use the client while that one
-/// runs. When that runtime ends, the client closes: calls fail at once, and subscriptions and workers end with an error.
+/// The client's tasks run on the tokio runtime that created it, so any other tokio runtime may use
+/// the client while that one runs. An executor that is not tokio's must
+/// [hold the guard of `Runtime::enter`](crate::guide::running#blocking-code-and-other-executors),
+/// or most calls panic. When the client's runtime ends, the client closes: calls fail at once, and
+/// subscriptions and workers end with an error.
 #[derive(Clone)]
 pub struct Client {
     handle: Arc<Handle>,
@@ -165,6 +168,8 @@ impl Client {
     /// # Errors
     /// Returns the error of the last attempt. The client stops trying at the [time limit](ClientOptions::first_connect)
     /// for the first connection, or at a [mistake in the setup](crate::guide::running#when-connecting-fails).
+    /// A wrong scheme or protocol, or a refused certificate, counts as a mistake only if every
+    /// address answers in such a way.
     ///
     /// # Cancel safety
     /// Dropping the future ends the attempts.
@@ -247,7 +252,13 @@ impl Client {
     /// After a reconnect, a publish waits until the streams on its route have started. If the
     /// topology does not show whether a message goes to a stream, it waits only during the first 5
     /// seconds, so a slower stream can miss it. If a binding keeps disappearing, the client slows
-    /// down to one repair in 10 seconds.
+    /// down to one repair in 10 seconds. Include your exchanges: without the type of an exchange,
+    /// the client must assume that each of its bindings may match. With more than 32 different
+    /// binding keys, it assumes that the exchange routes by key.
+    ///
+    /// If this call makes a deleted exchange or queue anew, the client also restores its earlier
+    /// bindings. One that fails does not fail the call: health reports it, and the client keeps
+    /// trying.
     ///
     /// # Errors
     /// Fails if the client is closed or does not connect in time. Also fails if some parts cannot be declared, in which
@@ -339,7 +350,8 @@ impl Client {
     /// # Errors
     /// Fails if the client is closed or does not connect in time, if the queue does not exist, or if it is a quorum
     /// queue with a single active consumer. Fails if the message is [too large](crate::error::MessageTooLarge); the
-    /// next call then takes the message behind it.
+    /// next call then takes the message behind it. The large one stays unacked until the client
+    /// closes, or the broker's consumer timeout expires.
     ///
     /// A stream cannot be read in this way. If it is in the client's topology, the error is
     /// [`UsageError::NotForStreams`](crate::error::UsageError::NotForStreams). Otherwise RabbitMQ closes the connection
@@ -372,7 +384,8 @@ impl Client {
     /// room. The remaining messages stay parked.
     ///
     /// Fails if `queue` is a stream, because all its readers would get the copies. To find that out, the client needs
-    /// the queue in its topology, or the read right on it.
+    /// the queue in its topology, or the read right on it. Otherwise the call fails at the first
+    /// message with the header `x-first-offset`.
     ///
     /// # Cancel safety
     /// Dropping the future has the same effect as an error.
@@ -455,8 +468,8 @@ impl Client {
     /// For the messages of a [`Publisher`], await their outcomes. A settlement that comes after the
     /// end of its channel is not sent, and only its own result, a [`Settled`], says so.
     ///
-    /// On RabbitMQ 3.10, publishes without confirms to a quorum queue can be lost even after this
-    /// call has succeeded.
+    /// Before RabbitMQ 3.13, publishes without confirms to a quorum queue can be lost even after
+    /// this call has succeeded.
     ///
     /// # Errors
     /// The client is closed or not connected, a connection ends, or the broker does not reply in
@@ -476,15 +489,19 @@ impl Client {
     /// Closes the client gracefully.
     ///
     /// The subscriptions hand out no more deliveries, and the client waits until the application has settled or dropped
-    /// those that it holds. It then cancels the consumers, which makes the acks take effect, and requeues the unread
-    /// deliveries. With `no_ack`, unread deliveries are lost. Last, it waits for the confirms and commits in flight.
+    /// those that it holds. It then cancels the consumers, and requeues the unread deliveries. With
+    /// `no_ack`, unread deliveries are lost. Last, it waits for the confirms and commits in flight.
+    ///
+    /// `Ok` does not prove that the last acks have arrived. They can be lost with an earlier
+    /// connection, or [in a busy quorum queue](crate::guide::channels#the-pause-for-quorum-queues).
+    /// The broker then redelivers their messages.
     ///
     /// The close deadline, 30 seconds by default, applies once to the consumers and once to the rest. The call does not
     /// wait again for a worker or server that has [stopped](crate::guide::running#stopping-within-30-seconds). If the
     /// client is reconnecting and no subscription or call has resumed yet, it stops immediately.
     ///
-    /// On RabbitMQ 3.10, publishes without confirms to a quorum queue can be lost even after this
-    /// call has succeeded.
+    /// Before RabbitMQ 3.13, publishes without confirms to a quorum queue can be lost even after
+    /// this call has succeeded.
     ///
     /// A consumer whose unread deliveries could go to other consumers is cancelled after one
     /// second, even if you still hold deliveries. You can still settle those.

@@ -117,11 +117,12 @@ impl ClientOptions {
     ///
     /// The client calls it for each new connection, and again when half of that time is over. It then renews the secret
     /// on the open connection (connection.update-secret). The user name stays that of the connection options.
+    /// RabbitMQ's OAuth 2 plugin ignores that name.
     ///
     /// A call fails if it panics or outlasts the [RPC deadline](ConnectOptions::rpc_deadline). The client reports
     /// [`ClientEvent::AttemptFailed`] or [`ClientEvent::NotRenewed`], and tries again.
     ///
-    /// On RabbitMQ 3.10 and 4.0, the client recognises an expired token by the reply text. If long
+    /// Before RabbitMQ 4.2.6, the client recognises an expired token by the reply text. If long
     /// names cut that text off, it asks for the queue `amq.none` to get a shorter one, and the
     /// broker logs a channel error. That works if the names of the virtual host and the user have
     /// at most about 120 bytes together.
@@ -161,13 +162,19 @@ impl ClientOptions {
     /// A [`TxSubscription`](super::TxSubscription) is the exception: it must publish on the connection of the consumers.
     ///
     /// If the broker refuses the second connection, publishes wait for it, and [health](super::Client::health) says why.
+    ///
+    /// If the second connection is lost, the broker may have restarted without the main one
+    /// noticing, and may lack your bindings. Publishers therefore use a new second connection only
+    /// after the main one has answered, which usually takes one round trip. If a slow consumer has
+    /// filled twice its budget, that answer cannot be read, and they go on after a second unless
+    /// the main connection is reset. The question is left out if no channel is open or free.
     pub fn separate_connections(mut self) -> Self {
         self.separate_connections = true;
         self
     }
 
     /// Tries the addresses in the given order. By default each attempt shuffles them, so that the clients of a cluster
-    /// are spread over its nodes.
+    /// are spread over its nodes. The IP addresses of one host name are never shuffled.
     pub fn addresses_in_order(mut self) -> Self {
         self.in_order = true;
         self
@@ -209,6 +216,8 @@ impl ClientOptions {
     /// the acks take effect and the commit may succeed.
     ///
     /// # Limits of the check
+    /// The check asks for the lengths of up to 32 queues at once, each on a channel of its own.
+    ///
     /// The check can fail a commit although the queue is not full:
     ///
     /// - A commit that alone exceeds the limit always fails.

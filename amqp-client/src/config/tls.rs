@@ -290,7 +290,8 @@ impl Tls {
 
     /// Sets the PEM files that contain the client's certificate and its private key. Any
     /// intermediate certificates belong in the file of the client's certificate, in any order. Both
-    /// paths may name the same file.
+    /// paths may name the same file. The client sends the certificate whatever its X.509 version
+    /// or dates, and the broker decides whether to accept it.
     ///
     /// An [encrypted key](crate::guide::security#encrypted-keys) needs the feature
     /// `encrypted-keys`.
@@ -333,7 +334,8 @@ impl Tls {
 
     /// Sets the passphrase, in UTF-8, of an encrypted key and of all PKCS #12 files. It has no
     /// effect on other files. A PKCS #12 file is also read if its passphrase is empty, or if it is
-    /// Java's default, `changeit`, and the file has no private key.
+    /// Java's default, `changeit`, and the file has no private key. If you read the passphrase from
+    /// a file, remove the line break at its end.
     ///
     /// If it is wrong, connecting fails with [`TlsConfigError::WrongPassphrase`]. The guide has
     /// [examples](crate::guide::security#encrypted-keys).

@@ -18,8 +18,8 @@ pub enum ExchangeKind {
     Topic,
     /// Routes to the bindings whose arguments match the message's headers. See [`HeadersMatch`].
     Headers,
-    /// An exchange type that a plugin adds. If the type is unknown, the broker closes the channel. RabbitMQ before 4.0
-    /// closes the connection instead.
+    /// An exchange type that a plugin adds. If the type is unknown, the broker closes the channel. RabbitMQ before
+    /// 3.13.3 closes the connection instead.
     Other(ShortStr<'static>),
 }
 

@@ -2,6 +2,8 @@
 //! lock, and builds with `default-features = false`. So do [URIs](crate::uri), [`Message`](crate::Message) and builders
 //! such as [`QueueDeclare`](crate::QueueDeclare).
 //!
+//! Its functions take the time as an [`Instant`], so it does not run in a browser, which has none.
+//!
 //! # The run loop
 //!
 //! The code that drives a [`Connection`] is called its *owner*. This is a whole owner, on a blocking socket. It opens a

@@ -324,7 +324,7 @@ impl<P: PublishData> ChannelView<'_, P> {
     /// Requeues a delivery that the program has dropped. Does nothing if the delivery is already settled.
     ///
     /// A message from a stream is not requeued, and stays unsettled until the channel closes.
-    /// RabbitMQ before 4.0 ends the connection if such a message is requeued, and a stream keeps its
+    /// RabbitMQ before 3.13 ends the connection if such a message is requeued, and a stream keeps its
     /// messages anyway. The header `x-stream-offset` marks it, unless all consumers of the channel
     /// are known to read other types of queue.
     pub fn requeue_dropped(&mut self, delivery: &Delivery) {

@@ -42,6 +42,17 @@ use crate::error::{Error, OneLine};
 /// Before RabbitMQ 4.3 the requeue counts against their delivery limit, so do not drop a
 /// subscription to [pause](crate::guide::consuming#pausing).
 ///
+/// # Messages that put it at risk
+/// To get past a message that is [too large](crate::guide::losses#messages-that-are-too-large),
+/// the subscription replaces its consumer, and keeps the old channel open. It keeps up to 64 such
+/// channels, and at most a quarter of `channel_max`. It cannot do that for a single active
+/// consumer, or for an exclusive one whose queue may be auto-delete.
+///
+/// After messages have gone back [near their delivery
+/// limit](crate::guide::losses#messages-near-their-delivery-limit), the next consumer starts with
+/// a prefetch of 1. Your own limit returns with the first message that is not a redelivery. A new
+/// process does not know of the last one's faults, so it can only report a loss.
+///
 /// # Without a prefetch limit
 /// If a subscription with acks [stalls its
 /// connection](crate::guide::losses#a-slow-consumer-without-a-prefetch-limit) while other work

@@ -43,7 +43,8 @@ const QUEUE_EXPIRES: Duration = Duration::from_secs(60);
 /// The server declares its queue. The broker deletes the queue when no server has consumed from it for a minute. During
 /// that minute, requests wait in the queue, so a restarted server can still answer them. Once the queue is deleted,
 /// requests fail immediately. If the queue exists with other arguments, or the user may not declare it, the server uses
-/// it as it is. On a cluster, [make it a quorum queue](crate::guide::clusters#servers).
+/// it as it is. On a cluster, [make it a quorum queue](crate::guide::clusters#servers). Callers that use
+/// NestJS or Celery [need some care](crate::guide::requests#other-libraries).
 ///
 /// ```no_run
 /// use std::sync::Arc;

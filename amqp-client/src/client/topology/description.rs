@@ -174,7 +174,8 @@ impl Topology {
     /// Bindings are neither made nor checked. They only tell the client which messages
     /// [go to a stream](crate::guide::guarantees#which-queues-a-confirm-covers).
     ///
-    /// RabbitMQ 4.3 allows the check only if the user has some permission on the exchange or queue.
+    /// Since RabbitMQ 4.2.6, the check
+    /// [needs a permission](crate::guide::configuring#without-the-configure-permission).
     pub fn passive(mut self) -> Self {
         for item in std::mem::take(&mut self.items) {
             match item {

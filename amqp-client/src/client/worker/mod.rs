@@ -61,13 +61,16 @@ const DEFAULT_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// counts towards [`concurrency`](Self::concurrency) until it has been moved.
 ///
 /// The handler sees the first exchange and routing key at each attempt. If the handler settles a delivery itself, the
-/// worker makes no copy, whatever the handler returns. A message from a stream waits for its retries in the worker, and
+/// worker makes no copy, whatever the handler returns. On a stream, only an ack counts as that.
+///
+/// A message from a stream waits for its retries in the worker, and
 /// so does every message on a [broker other than RabbitMQ](crate::guide::retries#other-brokers). The
 /// [guide](crate::guide::retries) has the details.
 ///
 /// The worker may be unable to publish the headers of a failed message, for example if they leave no room in a frame
 /// for the worker's own headers. In that case the worker logs an error and parks the message at once, without its
 /// headers. The parked message keeps its body and its other properties, and gets the header `x-headers-dropped`.
+/// If only `x-error` does not fit, the worker leaves out just that header.
 ///
 /// Retry queues need a fixed name, so only a worker that [dead-letters](Self::dead_letter_failures) can handle a
 /// [server-named queue](crate::Topology::server_named_queue).
@@ -90,15 +93,22 @@ const DEFAULT_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// ```
 ///
 /// # Missing and unavailable queues
+/// The retry queues are quorum queues, so that they keep a message while `NAME` is full or down.
+///
 /// If a numbered retry queue is missing and cannot be declared, the worker uses the next lower one,
 /// where short retries can then be late. Without `NAME.retry.1`, it starts only if it has a single
 /// delay and `NAME.retry` exists. The `x-message-ttl` of that queue is then the delay, and without
 /// one, retries wait forever.
 ///
+/// If a queue for failed messages does not answer within a second, the worker begins to handle
+/// messages, and goes on declaring it. `run` fails later if that queue turns out to be missing and
+/// cannot be declared.
+///
 /// While a classic `NAME.parked` is down, a failed message waits in `NAME.retry.0`, and passes
 /// through `NAME` every 30 seconds. The handler is not called again, except by workers up to
 /// release aaaa0196. The worker holds the message instead if it may not declare that queue, or if
-/// `NAME` is a stream or has a length limit without `reject-publish`.
+/// `NAME` is a stream or has a length limit without `reject-publish`. It also holds it while the
+/// queue's node is frozen, until the cluster notices that.
 ///
 /// # Other brokers
 /// Up to 1,024 messages, or 64 MiB, can wait in the worker for their retries. Each further one
@@ -222,8 +232,11 @@ impl Worker {
     }
 
     /// Handles messages until `stop` completes. The worker then takes no more messages, and this method returns once
-    /// the running handlers have finished and their acks are in effect. The
+    /// the running handlers have finished and the consumer has ended. The
     /// [guide](crate::guide::consuming#how-a-consumer-ends) says when other consumers take over.
+    ///
+    /// `Ok` does not prove that the last acks have arrived. If the connection was lost, or the
+    /// broker did not answer within the close deadline, those messages can be delivered again.
     ///
     /// # Errors
     /// Fails if an option is invalid, if the queue is missing, server-named or cannot be consumed from, if a queue for

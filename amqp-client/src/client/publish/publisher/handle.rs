@@ -17,10 +17,14 @@ use crate::when::when;
 /// Publishes messages. Retries after temporary failures, until a queue has the message or the deadline passes.
 ///
 /// Publishers of a client share their channels if they have the same deadline, limits and options for returned
-/// messages. Clones are cheap.
+/// messages. Clones are cheap. Up to 64 idle channels stay open. Publishers leave an eighth of
+/// `channel_max`, but at most 32 channels, to consumers and declarations. When all channels are
+/// busy, a publish waits for one until its deadline.
 ///
 /// By default, messages are published as mandatory. They are persistent unless they are marked as
-/// [transient](crate::Message::transient).
+/// [transient](crate::Message::transient). A direct reply is never mandatory, because RabbitMQ
+/// before 4.2 returns it even if it arrives. Nor is a message with a positive `x-delay`, if the
+/// topology declares its exchange as `x-delayed-message`.
 ///
 /// # Many messages
 /// To publish many messages, map a stream of messages to a stream of outcomes. With a limit on the messages in flight,
