@@ -4,9 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use amqp_client::codec::{ReplyCode, ShortStr, short};
 use amqp_client::error::{CloseCause, UsageError};
-use amqp_client::{
-    Channel, ConnectOptions, Connection, Consume, Delivery, Got, Message, Outcome, QueueDelete,
-};
+use amqp_client::{Channel, Connection, Consume, Delivery, Got, Message, Outcome, QueueDelete};
 
 use crate::broker::Broker;
 use crate::support::{
@@ -19,7 +17,6 @@ on_each_broker!(
     ack_nack_reject,
     multiple,
     consuming,
-    tags_of_another_channel_are_refused_here,
     consumers_end,
     recover_delivers_again,
     what_is_flushed_survives_an_exit,
@@ -260,37 +257,6 @@ async fn consuming(broker: &'static Broker) {
         Err(UsageError::UnknownDeliveryTag(_))
     ));
     channel.close().await.unwrap();
-    connection.close().await.unwrap();
-}
-
-async fn tags_of_another_channel_are_refused_here(broker: &'static Broker) {
-    let vhost = broker.vhost("acks").await;
-    let options = ConnectOptions::try_from(vhost.uri.as_str()).unwrap();
-    let connection = Connection::open(options.channel_max(2)).await.unwrap();
-    declare(&connection, "q").await;
-    publish(&connection, "q", &["one"]).await;
-    let first = channel(&connection).await;
-    let delivery = got(&first, "q").await.delivery;
-    let second = channel(&connection).await;
-    assert_eq!(
-        second.acker(delivery.tag()).ack(),
-        Err(UsageError::ForeignDeliveryTag)
-    );
-    // A channel that was opened later is another one, even if it has the same number.
-    first.close().await.unwrap();
-    let reopened = channel(&connection).await;
-    assert_eq!(reopened.id().number, delivery.tag().channel().number);
-    let again = got_back(&reopened, "q").await;
-    assert_eq!(again.tag().number(), delivery.tag().number());
-    assert_eq!(
-        reopened.acker(delivery.tag()).ack(),
-        Err(UsageError::ForeignDeliveryTag)
-    );
-    assert!(matches!(delivery.ack(), Err(UsageError::ChannelClosed(_))));
-    again.ack().unwrap();
-    // Both channels stay open.
-    assert!(second.get_no_ack("q").await.unwrap().is_none());
-    assert!(reopened.get_no_ack("q").await.unwrap().is_none());
     connection.close().await.unwrap();
 }
 

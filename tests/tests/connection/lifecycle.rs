@@ -21,7 +21,6 @@ on_each_broker!(
     what_the_broker_sees,
     last_handle_dropped,
     last_handle_dropped_with_confirms_alive,
-    any_handle_keeps_the_connection,
     close_waits_for_confirms,
     close_says_code_and_text,
     closed_by_an_operator,
@@ -199,28 +198,6 @@ async fn last_handle_dropped_with_confirms_alive(broker: &'static Broker) {
     link.ended().await;
     closed_politely(&link);
     assert_eq!(bodies(broker, &vhost).await, numbered(100));
-}
-
-async fn any_handle_keeps_the_connection(broker: &'static Broker) {
-    let vhost = broker.vhost("lifecycle").await;
-    let (_proxy, link, connection) = connect_through(broker, &vhost, |options| options).await;
-    declare(&connection, "q").await;
-    let channel = channel(&connection).await;
-    drop(connection);
-    let message = Message::new("0");
-    channel.publish("", "q", message).await.unwrap();
-    let got = channel.get("q").await.unwrap();
-    let delivery = got.expect("a message").delivery;
-    drop(channel);
-    // A delivery is a handle too.
-    let acker = delivery.acker();
-    drop(delivery);
-    assert!(!link.has_ended());
-    acker.requeue().unwrap();
-    drop(acker);
-    link.ended().await;
-    closed_politely(&link);
-    assert_eq!(bodies(broker, &vhost).await, numbered(1));
 }
 
 async fn close_waits_for_confirms(broker: &'static Broker) {

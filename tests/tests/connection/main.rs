@@ -91,11 +91,9 @@ macro_rules! unless_different_in_memory {
 }
 
 mod acknowledgements;
-mod blocked;
 mod channel_errors;
 mod conversations;
 mod cuts;
-mod flow;
 mod handshake;
 mod large;
 mod lifecycle;

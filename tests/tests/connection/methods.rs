@@ -3,15 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
-use amqp_client::codec::basic::Properties;
 use amqp_client::codec::{
-    MethodFields, ReplyCode, ShortStr, Table, Value, basic, connection, exchange, queue, short,
-    table,
+    MethodFields, ReplyCode, ShortStr, Table, Value, basic, exchange, queue, short, table,
 };
-use amqp_client::error::ErrorKind;
+use amqp_client::error::{ErrorKind, UsageError};
 use amqp_client::{
     Binding, Channel, Connection, Consume, Delivery, ExchangeDeclare, ExchangeDelete, ExchangeKind,
-    HeadersMatch, Message, Outcome, QueueDeclare, QueueDelete, QueueInfo, QueueOverflow, QueueType,
+    HeadersMatch, Message, QueueDeclare, QueueDelete, QueueInfo, QueueOverflow, QueueType,
     StreamOffset,
 };
 use amqp_tests::RawClient;
@@ -29,7 +27,6 @@ on_each_broker!(
     deaths_and_forwarding,
     full_queues,
     priorities,
-    alternate_exchanges,
     copies,
     exchanges_bound_to_exchanges,
     headers_exchanges,
@@ -41,7 +38,6 @@ on_each_broker!(
     refusals_without_an_answer,
     what_is_refused_here_is_refused_there,
     a_consumer_tag_used_twice,
-    direct_reply_to,
 );
 
 async fn queue(channel: &Channel, declare: QueueDeclare) -> QueueInfo {
@@ -205,24 +201,6 @@ async fn priorities(broker: &'static Broker) {
     connection.close().await.unwrap();
 }
 
-async fn alternate_exchanges(broker: &'static Broker) {
-    let vhost = broker.vhost("methods").await;
-    let connection = connect(&vhost.uri).await;
-    let channel = channel(&connection).await;
-    let mut raw = raw(broker.address(), &vhost).await;
-    queue(&channel, QueueDeclare::new("unrouted")).await;
-    let unrouted = ExchangeDeclare::new("unrouted", ExchangeKind::Fanout);
-    channel.exchange_declare(unrouted).await.unwrap();
-    let bound = channel.bind(Binding::queue("unrouted").to("unrouted"));
-    bound.await.unwrap();
-    let orders = ExchangeDeclare::new("orders", ExchangeKind::Topic).alternate_exchange("unrouted");
-    channel.exchange_declare(orders).await.unwrap();
-    let stray = Message::new("stray").mandatory();
-    assert_eq!(publish(&connection, "orders", "none", stray).await, "acked");
-    assert_eq!(bodies(&mut raw, "unrouted").await, ["stray"]);
-    connection.close().await.unwrap();
-}
-
 async fn copies(broker: &'static Broker) {
     let vhost = broker.vhost("methods").await;
     let connection = connect(&vhost.uri).await;
@@ -277,6 +255,12 @@ async fn exchanges_bound_to_exchanges(broker: &'static Broker) {
     unbound.await.unwrap();
     publish(&connection, "amq.topic", "order.new", Message::new("late")).await;
     assert_eq!(raw.message_count(1, "q").await, 0);
+
+    // Clients cannot publish to an internal exchange.
+    let confirms = confirm_channel(&connection).await;
+    let _refused = confirms.publish("inner", "", Message::new("x")).await;
+    let closed = soon("the end", confirms.closed()).await;
+    assert_eq!(closed.code, ReplyCode::ACCESS_REFUSED);
     connection.close().await.unwrap();
 }
 
@@ -348,12 +332,11 @@ async fn headers_exchanges(broker: &'static Broker) {
         ("any with x", HeadersMatch::AnyWithX, 1, 1, 1),
     ] {
         queue(&channel, QueueDeclare::new(queue_name)).await;
-        let bound = channel.bind(
-            Binding::queue(queue_name)
-                .to("amq.headers")
-                .arguments(how.of(headers())),
-        );
-        bound.await.unwrap();
+        let binding = || {
+            let binding = Binding::queue(queue_name).to("amq.headers");
+            binding.key("ignored").arguments(how.of(headers()))
+        };
+        channel.bind(binding()).await.unwrap();
         let message = || Message::new("m");
         for (message, expected) in [
             (message().headers(headers()), both),
@@ -364,6 +347,10 @@ async fn headers_exchanges(broker: &'static Broker) {
             let got = raw.drain(1, queue_name).await.len();
             assert_eq!(got, expected, "{how:?}, {:?}", message.properties());
         }
+        // The broker finds the binding only by its key and its arguments.
+        channel.unbind(binding()).await.unwrap();
+        publish(&connection, "amq.headers", "", message().headers(headers())).await;
+        assert_eq!(raw.message_count(1, queue_name).await, 0, "{how:?}");
     }
     connection.close().await.unwrap();
 }
@@ -421,6 +408,12 @@ async fn queues_that_go_by_themselves(broker: &'static Broker) {
         .await
         .name;
     assert!(generated.as_bytes().starts_with(b"amq.gen"), "{generated}");
+    // The empty name stands for the last queue that was declared on the channel.
+    let bound = channel.bind(Binding::queue("").to("amq.fanout"));
+    bound.await.unwrap();
+    publish(&connection, "amq.fanout", "", Message::new("bound")).await;
+    let got = channel.get_no_ack("").await.unwrap().expect("a message");
+    assert_eq!(got.delivery.body(), b"bound");
     queue(&channel, QueueDeclare::new("auto").auto_delete()).await;
     queue(
         &channel,
@@ -612,6 +605,10 @@ async fn refusals_without_an_answer(broker: &'static Broker) {
     let error = soon("the end", consumer.next()).await.unwrap().unwrap_err();
     assert_eq!(error.closed().unwrap().code, ReplyCode::NOT_FOUND);
     assert_eq!(error.closed().unwrap().method, Some(basic::Consume::ID));
+    let again = consuming.no_wait().queue_purge("q").unwrap_err();
+    assert!(
+        matches!(again, UsageError::ChannelClosed(closed) if closed.code == ReplyCode::NOT_FOUND)
+    );
     assert!(connection.is_open());
     connection.close().await.unwrap();
 }
@@ -707,7 +704,7 @@ async fn what_is_refused_here_is_refused_there(broker: &'static Broker) {
     raw.close().await;
 }
 
-/// The client refuses this. In raw frames, the broker ends the connection.
+/// The client refuses this, because the broker would end the connection.
 async fn a_consumer_tag_used_twice(broker: &'static Broker) {
     let vhost = broker.vhost("methods").await;
     let connection = connect(&vhost.uri).await;
@@ -725,17 +722,6 @@ async fn a_consumer_tag_used_twice(broker: &'static Broker) {
     publish(&connection, "", "q", Message::new("m")).await;
     assert_eq!(next_delivery(&mut third).await.body(), b"m");
     connection.close().await.unwrap();
-
-    let mut raw = raw(broker.address(), &vhost).await;
-    let consume = || basic::Consume {
-        queue: short!("q"),
-        consumer_tag: short!("c"),
-        ..Default::default()
-    };
-    raw.send(1, consume()).await;
-    raw.send(1, consume()).await;
-    let close = raw.skip_to::<connection::Close<'static>>(0).await;
-    assert_eq!(close.reply_code, ReplyCode::NOT_ALLOWED, "{close:?}");
 }
 
 /// The broker closes the channel for this method.
@@ -751,53 +737,4 @@ async fn refuses(broker: &Broker, vhost: &Vhost, method: impl MethodFields, code
 
 fn id_of<M: MethodFields>(_: &M) -> amqp_client::codec::MethodId {
     M::ID
-}
-
-async fn direct_reply_to(broker: &'static Broker) {
-    let vhost = broker.vhost("methods").await;
-    let (asking, answering) = (connect(&vhost.uri).await, connect(&vhost.uri).await);
-    declare(&answering, "square").await;
-    let server = async {
-        let channel = channel(&answering).await;
-        let mut requests = channel.consume(Consume::new("square")).await.unwrap();
-        for _ in 0..3 {
-            let request = next_delivery(&mut requests).await;
-            let number: u32 = String::from_utf8_lossy(request.body()).parse().unwrap();
-            let Properties {
-                reply_to,
-                correlation_id,
-                ..
-            } = request.properties();
-            let reply = Message::new((number * number).to_string())
-                .correlation_id(correlation_id.unwrap().into_owned());
-            let to = reply_to.unwrap().into_owned();
-            channel.publish("", to, reply).await.unwrap();
-            request.ack().unwrap();
-        }
-        channel.close().await.unwrap();
-    };
-    let client = async {
-        let channel = confirm_channel(&asking).await;
-        let mut replies = channel.consume(Consume::direct_reply_to()).await.unwrap();
-        for number in [2, 3, 4] {
-            let request = Message::new(number.to_string())
-                .reply_to(amqp_client::DIRECT_REPLY_TO)
-                .correlation_id(format!("request {number}"))
-                .mandatory();
-            let confirm = channel.publish("", "square", request).await.unwrap();
-            assert_eq!(soon("an ack", confirm).await, Outcome::Acked);
-        }
-        for number in [2, 3, 4] {
-            let reply = next_delivery(&mut replies).await;
-            assert_eq!(reply.body(), (number * number).to_string().as_bytes());
-            assert_eq!(
-                reply.properties().correlation_id.unwrap(),
-                *format!("request {number}")
-            );
-        }
-        channel.close().await.unwrap();
-    };
-    tokio::join!(server, client);
-    asking.close().await.unwrap();
-    answering.close().await.unwrap();
 }

@@ -17,11 +17,9 @@ use crate::support::{
 
 on_each_broker!(
     outside_confirm_mode,
-    of_dropped_confirms,
     with_every_property_and_re_encoded_headers,
     of_equal_messages,
     what_prevents_a_return,
-    more_than_anybody_reads,
 );
 
 async fn next(returns: &mut Returns) -> Returned {
@@ -73,30 +71,6 @@ async fn outside_confirm_mode(broker: &'static Broker) {
 
     channel.close().await.unwrap();
     assert!(soon("the end", returns.next()).await.is_none());
-    connection.close().await.unwrap();
-}
-
-async fn of_dropped_confirms(broker: &'static Broker) {
-    let vhost = broker.vhost("returns").await;
-    let connection = connect(&vhost.uri).await;
-    declare(&connection, "q").await;
-    let channel = confirm_channel(&connection).await;
-    let mut returns = channel.returns();
-    let message = |body: &'static str| Message::new(body).mandatory();
-    drop(channel.publish("", "none", message("1")).await.unwrap());
-    let kept = channel.publish("", "none", message("2")).await.unwrap();
-    drop(channel.publish("", "q", message("3")).await.unwrap());
-
-    let dropped = next(&mut returns).await;
-    assert_eq!(dropped.publication.message, message("1"));
-    assert_eq!(dropped.followed_by, FollowedBy::Ack);
-    // The other channel has its own stream, with only this message.
-    let kept = returned(soon("an outcome", kept).await).await;
-    assert_eq!(kept.publication.message, message("2"));
-    let waited = channel.wait_for_confirms(Duration::from_secs(60)).await;
-    let counts = waited.unwrap_err().not_acked().unwrap();
-    assert_eq!((counts.acked, counts.returned, counts.settled()), (1, 2, 3));
-    assert!(poll_once(returns.next()).await.is_pending());
     connection.close().await.unwrap();
 }
 
@@ -193,8 +167,8 @@ async fn what_prevents_a_return(broker: &'static Broker) {
     plain.queue_declare(unrouted).await.unwrap();
     let bind = plain.bind(Binding::queue("unrouted").to("unrouted")).await;
     bind.unwrap();
-    let with_alternate = ExchangeDeclare::new(short!("x"), short!("direct"))
-        .argument(short!("alternate-exchange"), "unrouted");
+    let with_alternate =
+        ExchangeDeclare::new(short!("x"), short!("direct")).alternate_exchange("unrouted");
     plain.exchange_declare(with_alternate).await.unwrap();
 
     let channel = confirm_channel(&connection).await;
@@ -209,25 +183,5 @@ async fn what_prevents_a_return(broker: &'static Broker) {
     let mut raw = raw(broker.address(), &vhost).await;
     assert_eq!(raw.message_count(1, "unrouted").await, 1);
     assert_eq!(raw.message_count(1, "q").await, 1);
-    connection.close().await.unwrap();
-}
-
-async fn more_than_anybody_reads(broker: &'static Broker) {
-    let vhost = broker.vhost("returns").await;
-    let connection = connect(&vhost.uri).await;
-    let channel = channel(&connection).await;
-    let mut returns = channel.returns();
-    for number in 0..1_100_u32 {
-        let message = Message::new(number.to_string()).mandatory();
-        channel.publish("", "none", message).await.unwrap();
-    }
-    // All returns arrive before the answer to a call on the same channel.
-    channel.recover().await.unwrap();
-    let missed = soon("how many", returns.next()).await.unwrap().unwrap_err();
-    assert_eq!(missed.0, 76);
-    for number in 76..1_100_u32 {
-        let returned = next(&mut returns).await;
-        assert_eq!(returned.publication.message.body(), &number.to_string());
-    }
     connection.close().await.unwrap();
 }

@@ -79,6 +79,13 @@ impl<'a> Named<'a> {
             });
             return (!exists).then(|| format!("no hostile case {name}"));
         }
+        if self.suite == "conformance" {
+            // The tests of the conformance suite keep this page equal to its checks.
+            let checks = fs::read_to_string(root().join("docs/conformance.md")).unwrap();
+            let heading = format!("### {}", self.function);
+            let exists = checks.lines().any(|line| line == heading);
+            return (!exists).then(|| format!("no conformance check {}", self.function));
+        }
         let file = self.file();
         let Ok(source) = fs::read_to_string(&file) else {
             return Some(format!("no file {}", file.display()));
@@ -174,7 +181,9 @@ fn what_is_no_test_is_told() {
     for other in ["helper", "list", "missing", "on_each_broker"] {
         assert!(!is_test(source, other), "{other}");
     }
-    let gone = Named::parse("connection/flow::no_such_test").unwrap();
+    let gone = Named::parse("connection/tx::no_such_test").unwrap();
+    assert!(gone.missing().is_some());
+    let gone = Named::parse("conformance::queue.delete/missing").unwrap();
     assert!(gone.missing().is_some());
     let gone = Named::parse("hostile::frame/bad").unwrap();
     assert!(gone.missing().is_some());

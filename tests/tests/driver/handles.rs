@@ -36,7 +36,7 @@ async fn last_handle_closes_politely() {
     no_task_left().await;
 }
 
-/// Channels, consumers, deliveries and confirms are handles of the connection too.
+/// Channels, consumers, deliveries, ackers and confirms are handles of the connection too.
 #[tokio::test(start_paused = true)]
 async fn anything_of_a_connection_keeps_it_open() {
     let (mut peer, connection) = connected().await;
@@ -63,9 +63,12 @@ async fn anything_of_a_connection_keeps_it_open() {
     peer.reply::<amqp_client::codec::basic::Cancel>(on, cancel)
         .await;
     peer.expect_silence(Duration::from_secs(60)).await;
-    delivery.ack().unwrap();
-    peer.expect::<amqp_client::codec::basic::Ack>(on).await;
+    let acker = delivery.acker();
     drop(delivery);
+    peer.expect_silence(Duration::from_secs(60)).await;
+    acker.ack().unwrap();
+    peer.expect::<amqp_client::codec::basic::Ack>(on).await;
+    drop(acker);
     peer.accept_channel_close(on).await;
     peer.accept_close().await;
     drop(peer);

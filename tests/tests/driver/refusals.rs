@@ -3,9 +3,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use amqp_client::codec::{
-    Array, MethodId, ReplyCode, basic, channel, exchange, queue, short, table,
-};
+use amqp_client::codec::{Array, MethodId, ReplyCode, basic, exchange, queue, short, table};
 use amqp_client::error::{Error, ErrorKind, NotSent, UsageError};
 use amqp_client::{
     Binding, Channel, Consume, ExchangeDeclare, ExchangeDelete, ExchangeKind, HeadersMatch,
@@ -335,6 +333,9 @@ async fn methods_without_an_answer() {
             .queue_delete(QueueDelete::new("q").if_unused())
             .unwrap();
         no_wait
+            .queue_delete(QueueDelete::new("q").if_empty())
+            .unwrap();
+        no_wait
             .exchange_delete(ExchangeDelete::new("x").if_unused())
             .unwrap();
 
@@ -348,6 +349,8 @@ async fn methods_without_an_answer() {
         assert!(peer.skip_to::<basic::Consume>(on).await.no_wait);
         let delete = peer.expect::<queue::Delete>(on).await;
         assert!(delete.no_wait && delete.if_unused && !delete.if_empty);
+        let delete = peer.expect::<queue::Delete>(on).await;
+        assert!(delete.no_wait && !delete.if_unused && delete.if_empty);
         let delete = peer.expect::<exchange::Delete>(on).await;
         assert!(delete.no_wait && delete.if_unused);
 
@@ -366,31 +369,4 @@ async fn methods_without_an_answer() {
     };
     let (purged, ()) = tokio::join!(unanswered, calls);
     assert_eq!(purged.unwrap(), 7);
-}
-
-/// The server refuses later, which ends the consumer.
-#[tokio::test(start_paused = true)]
-async fn a_refusal_without_an_answer() {
-    let (mut peer, connection) = connected().await;
-    let (channel, on) = plain_channel(&mut peer, &connection).await;
-    let consume = Consume::new("none").tag("c");
-    let mut consumer = channel.no_wait().consume(consume).unwrap();
-    peer.skip_to::<basic::Consume>(on).await;
-    let close = channel::Close {
-        reply_code: ReplyCode::NOT_FOUND,
-        reply_text: short!("NOT_FOUND - no queue"),
-        class_id: 60,
-        method_id: 20,
-    };
-    peer.send(on, close).await;
-    let error = consumer.next().await.unwrap().unwrap_err();
-    assert_eq!(error.closed().unwrap().code, ReplyCode::NOT_FOUND);
-    assert_eq!(
-        error.closed().unwrap().method.map(|id| id.to_string()),
-        Some("basic.consume".to_owned())
-    );
-    let again = channel.no_wait().queue_purge("q").unwrap_err();
-    assert!(
-        matches!(again, UsageError::ChannelClosed(closed) if closed.code == ReplyCode::NOT_FOUND)
-    );
 }

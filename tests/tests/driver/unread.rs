@@ -32,6 +32,7 @@ async fn publishes_wait_and_come_back_when_nothing_is_read() {
         .wait(wait)
         .timeout(None);
     let (channel, on) = confirm_channel(&mut peer, &connection, options).await;
+    let (plain, _) = plain_channel(&mut peer, &connection).await;
     let message = || Message::new(vec![b'x'; 1000]);
     let mut confirms = Vec::new();
     let refused = loop {
@@ -53,6 +54,9 @@ async fn publishes_wait_and_come_back_when_nothing_is_read() {
     let error = result.unwrap_err();
     assert_eq!((error.reason, took), (NotSent::Full, wait));
     assert_eq!(error.publication.message.body().len(), 1000);
+    // The buffer is full for other channels too. A publish that is dropped while it waits is never sent.
+    let dropped = plain.publish("", "q", Message::new("dropped"));
+    assert!(tokio::time::timeout(wait, dropped).await.is_err());
     // When the peer reads, it gets all messages, complete and in order.
     let late = tokio::spawn({
         let channel = channel.clone();
@@ -73,6 +77,7 @@ async fn publishes_wait_and_come_back_when_nothing_is_read() {
     for confirm in confirms {
         assert_eq!(confirm.await, Outcome::Acked);
     }
+    peer.expect_silence(wait).await;
 }
 
 /// A large message does not delay the small frames of other channels.

@@ -1,7 +1,7 @@
-//! Confirms: their order and numbers, and what happens to them when a queue, a channel or the connection ends.
+//! What happens to confirms when a queue or the connection ends.
 
 use amqp_client::codec::{MethodId, ReplyCode, short};
-use amqp_client::error::Initiator;
+use amqp_client::error::{ErrorKind, Initiator};
 use amqp_client::{
     ConfirmChannel, Consume, Message, Outcome, QueueDeclare, QueueDelete, QueueType, UnknownReason,
 };
@@ -10,16 +10,10 @@ use futures_util::future::join_all;
 
 use crate::broker::Broker;
 use crate::support::{
-    channel, confirm_channel, connect, connect_through, declare, drain, no_connection_left, raw,
-    soon, until,
+    channel, confirm_channel, connect, declare, drain, no_connection_left, raw, soon, until,
 };
 
-on_each_broker!(
-    numbers_begin_with_the_select,
-    queue_process_that_dies,
-    queue_deleted_under_open_confirms,
-    channel_closed_at_once_with_confirms_open,
-);
+on_each_broker!(queue_process_that_dies, queue_deleted_under_open_confirms,);
 // RabbitMQ 4.3 does not refuse this.
 on_each_broker!(before 4.3: error_of_one_channel_among_confirms_of_another);
 
@@ -63,27 +57,6 @@ async fn publish(channel: &ConfirmChannel, count: u32) -> Vec<amqp_client::Confi
 /// in order.
 async fn with_their_queues(channel: &ConfirmChannel) {
     soon("qos-ok", channel.shared_prefetch(1)).await.unwrap();
-}
-
-async fn numbers_begin_with_the_select(broker: &'static Broker) {
-    let vhost = broker.vhost("facts").await;
-    let connection = connect(&vhost.uri).await;
-    declare(&connection, "q").await;
-    let plain = channel(&connection).await;
-    for body in ["1", "2", "3"] {
-        plain.publish("", "q", Message::new(body)).await.unwrap();
-    }
-    let channel = soon("select-ok", plain.confirm_select()).await.unwrap();
-    let confirms = publish(&channel, 2).await;
-    for (at, confirm) in confirms.into_iter().enumerate() {
-        assert_eq!(confirm.sequence_number(), at as u64 + 1);
-        assert_eq!(soon("an ack", confirm).await, Outcome::Acked);
-    }
-    let counts = channel.status().counts;
-    assert_eq!((counts.acked, counts.late), (2, 0));
-    let mut raw = raw(broker.address(), &vhost).await;
-    assert_eq!(drain(&mut raw, "q").await, ["1", "2", "3", "0", "1"]);
-    connection.close().await.unwrap();
 }
 
 async fn queue_process_that_dies(broker: &'static Broker) {
@@ -143,47 +116,6 @@ async fn queue_deleted_under_open_confirms(broker: &'static Broker) {
     connection.close().await.unwrap();
 }
 
-async fn channel_closed_at_once_with_confirms_open(broker: &'static Broker) {
-    let vhost = broker.vhost("facts").await;
-    let (_proxy, link, connection) = connect_through(broker, &vhost, |options| options).await;
-    declare(&connection, "q").await;
-    let channel = confirm_channel(&connection).await;
-    let mut raw = raw(broker.address(), &vhost).await;
-    link.to_client().hold();
-    let confirms = publish(&channel, 100).await;
-    until("all are in the queue", async || {
-        raw.message_count(1, "q").await == 100
-    })
-    .await;
-    let close = channel.close_with(ReplyCode(200), "at once");
-    let release = async {
-        until("the close is on its way", async || {
-            let frames = link.to_server().frames();
-            let close = Some(MethodId::CHANNEL_CLOSE);
-            let number = channel.id().number;
-            frames
-                .iter()
-                .any(|span| span.method == close && span.channel == number)
-        })
-        .await;
-        link.to_client().release();
-    };
-    let (closed, ()) = soon("close-ok", async { tokio::join!(close, release) }).await;
-    closed.unwrap();
-    for outcome in soon("outcomes", join_all(confirms)).await {
-        match outcome {
-            Outcome::Unknown {
-                reason: UnknownReason::ChannelClosed(closed),
-                ..
-            } => assert_eq!(closed.initiator, Initiator::Client),
-            other => panic!("{other:?}"),
-        }
-    }
-    // The outcomes are unknown, and all messages are in the queue.
-    assert_eq!(raw.message_count(1, "q").await, 100);
-    connection.close().await.unwrap();
-}
-
 async fn error_of_one_channel_among_confirms_of_another(broker: &'static Broker) {
     let vhost = broker.vhost("facts").await;
     let mut acked_before = 0;
@@ -206,6 +138,7 @@ async fn error_of_one_channel_among_confirms_of_another(broker: &'static Broker)
         let refused = soon("a refusal", erring.consume(consume)).await;
         let error = refused.expect_err("a refusal");
         let closed = error.closed().expect("how it was closed");
+        assert_eq!(error.kind(), ErrorKind::ConnectionClosed, "{error}");
         assert_eq!(closed.initiator, Initiator::Server);
         assert_eq!(closed.code, ReplyCode::NOT_IMPLEMENTED, "{error}");
         assert_eq!(closed.method, Some(MethodId::BASIC_CONSUME), "{error}");

@@ -22,7 +22,6 @@ on_each_broker!(
     smallest_frames,
     headers_of_every_type,
     headers_nested_without_end,
-    zero_bytes_of_body_and_frames_of_one_byte,
 );
 
 /// A stream that replaces the first eight bytes of the client.
@@ -290,45 +289,5 @@ async fn headers_nested_without_end(broker: &'static Broker) {
     again.reject().unwrap();
     channel.close().await.unwrap();
     assert_eq!(raw.message_count(1, "q").await, 0);
-    connection.close().await.unwrap();
-}
-
-/// A peer may split a body in any way. RabbitMQ and its consumers accept that.
-async fn zero_bytes_of_body_and_frames_of_one_byte(broker: &'static Broker) {
-    use amqp_client::codec::{ContentHeader, RawFrame, frame};
-
-    let vhost = broker.vhost("facts").await;
-    let connection = connect(&vhost.uri).await;
-    declare(&connection, "q").await;
-    let mut raw = raw(broker.address(), &vhost).await;
-    let publish = || basic::Publish {
-        routing_key: name("q"),
-        ..Default::default()
-    };
-    raw.publish(1, "", "q", b"").await;
-    raw.send(1, publish()).await;
-    let mut header = bytes::BytesMut::new();
-    let content = ContentHeader {
-        class_id: 60,
-        body_size: 3,
-        properties: Properties::EMPTY,
-    };
-    frame::encode_header(1, &content, &mut header).unwrap();
-    raw.send_bytes(header.freeze()).await;
-    for payload in [&b"a"[..], b"", b"b", b"", b"c"] {
-        let frame = RawFrame {
-            kind: frame::BODY,
-            channel: 1,
-            payload,
-        };
-        raw.send_frame(frame).await;
-    }
-    let channel = channel(&connection).await;
-    let mut consumer = channel.consume(Consume::new(short!("q"))).await.unwrap();
-    for body in [&b""[..], b"abc"] {
-        let delivery = soon("a message", consumer.next()).await.unwrap().unwrap();
-        assert_eq!(delivery.body(), body);
-        delivery.ack().unwrap();
-    }
     connection.close().await.unwrap();
 }

@@ -2,20 +2,16 @@
 
 use amqp_client::auth::{AuthError, Credentials, Login, Mechanism, Secret};
 use amqp_client::codec::basic::Properties;
-use amqp_client::codec::{MethodId, ReplyCode, Value, short};
+use amqp_client::codec::{MethodId, ReplyCode, short};
 use amqp_client::error::{Closed, Error, ErrorKind, HandshakeError, Initiator};
-use amqp_client::{
-    ConnectOptions, Connection, Consume, Message, Outcome, QueueDeclare, UnknownReason,
-};
+use amqp_client::{ConnectOptions, Connection, Message, Outcome, QueueDeclare, UnknownReason};
 use amqp_tests::Version;
 
 use crate::broker::Broker;
 use crate::support::{channel, confirm_channel, connect, declare, name, soon};
 
-on_each_broker!(before 4.3: global_prefetch_on_a_quorum_queue);
 on_each_broker!(
     malformed_plain,
-    queue_of_an_unknown_type,
     properties_that_the_broker_refuses,
     passive_declares_without_permission,
     names_beyond_ascii,
@@ -53,59 +49,6 @@ async fn malformed_plain(broker: &'static Broker) {
     };
     assert_eq!(closed.initiator, Initiator::Transport);
     assert!(format!("{error:#}").contains("probably"), "{error}");
-}
-
-#[track_caller]
-fn ends_the_connection(error: &Error, code: ReplyCode, method: MethodId) {
-    assert_eq!(error.kind(), ErrorKind::ConnectionClosed, "{error}");
-    let closed = error.closed().expect("how it was closed");
-    assert_eq!(closed.initiator, Initiator::Server, "{error}");
-    assert_eq!(closed.code, code, "{error}");
-    assert_eq!(closed.method, Some(method), "{error}");
-}
-
-async fn global_prefetch_on_a_quorum_queue(broker: &'static Broker) {
-    let vhost = broker.vhost("facts").await;
-    let connection = connect(&vhost.uri).await;
-    let channel = channel(&connection).await;
-    let quorum = QueueDeclare::new(short!("quorum"))
-        .durable()
-        .argument(short!("x-queue-type"), "quorum");
-    channel.queue_declare(quorum).await.unwrap();
-    // Each of them alone is valid.
-    let mut consumer = channel
-        .consume(Consume::new(short!("quorum")))
-        .await
-        .unwrap();
-    consumer.cancel().await.unwrap();
-    channel.shared_prefetch(5).await.unwrap();
-    let consuming = channel.consume(Consume::new(short!("quorum")));
-    let error = soon("a refusal", consuming).await.err().unwrap();
-    ends_the_connection(&error, ReplyCode::NOT_IMPLEMENTED, MethodId::BASIC_CONSUME);
-    assert_eq!(connection.closed().await.code, ReplyCode::NOT_IMPLEMENTED);
-}
-
-async fn queue_of_an_unknown_type(broker: &'static Broker) {
-    let vhost = broker.vhost("facts").await;
-    let connection = connect(&vhost.uri).await;
-    declare(&connection, "known").await;
-    // A new queue, and an existing one.
-    for queue in ["new", "known"] {
-        for kind in [Value::from("no-such-type"), Value::from(5)] {
-            let odd = QueueDeclare::new(name(queue))
-                .argument(short!("x-queue-type"), kind)
-                .durable();
-            let channel = channel(&connection).await;
-            let error = soon("a refusal", channel.queue_declare(odd)).await;
-            let error = error.unwrap_err();
-            println!("{queue}: {error}");
-            assert_eq!(error.kind(), ErrorKind::ChannelClosed, "{error}");
-            let closed = error.closed().expect("how it was closed");
-            assert_eq!(closed.code, ReplyCode::PRECONDITION_FAILED, "{error}");
-            assert_eq!(closed.method, Some(MethodId::QUEUE_DECLARE));
-        }
-    }
-    connection.close().await.unwrap();
 }
 
 async fn properties_that_the_broker_refuses(broker: &'static Broker) {

@@ -25,8 +25,9 @@ async fn direct_reply_to(broker: &'static Broker) {
     let reply_to = short!("amq.rabbitmq.reply-to");
     let request = || {
         Message::new("question")
-            .reply_to("amq.rabbitmq.reply-to")
+            .reply_to(amqp_client::DIRECT_REPLY_TO)
             .correlation_id("7")
+            .mandatory()
     };
 
     // A request on a channel that does not consume replies is refused.
@@ -45,10 +46,7 @@ async fn direct_reply_to(broker: &'static Broker) {
 
     // Replies are consumed without acks, on the channel of the request.
     let asking = confirm_channel(&connection).await;
-    let mut replies = asking
-        .consume(Consume::new(reply_to.clone()).no_ack())
-        .await
-        .unwrap();
+    let mut replies = asking.consume(Consume::direct_reply_to()).await.unwrap();
     let confirm = asking.publish("", "requests", request()).await.unwrap();
     assert_eq!(soon("an ack", confirm).await, Outcome::Acked);
 
@@ -96,27 +94,6 @@ async fn prefetch_of_a_channel(broker: &'static Broker) {
     }
     let consume = |queue: &str| Consume::new(name(queue));
 
-    // Three messages for each of two consumers.
-    let each = channel(&connection).await;
-    let consumers = [
-        each.consume(consume("one").prefetch(3)).await.unwrap(),
-        each.consume(consume("two").prefetch(3)).await.unwrap(),
-    ];
-    for queue in ["one", "two"] {
-        until("three are with each", async || {
-            raw.message_count(1, queue).await == 7
-        })
-        .await;
-    }
-    drop(consumers);
-    each.close().await.unwrap();
-    for queue in ["one", "two"] {
-        until("all are back", async || {
-            raw.message_count(1, queue).await == 10
-        })
-        .await;
-    }
-
     // Three messages for both together, and no more until one is acked.
     let whole = channel(&connection).await;
     whole.shared_prefetch(3).await.unwrap();
@@ -140,7 +117,6 @@ async fn prefetch_of_a_channel(broker: &'static Broker) {
     for _ in 0..2 {
         let _unacked = next_delivery(&mut one).await;
     }
-    assert!(first.redelivered());
     // When the broker has answered, it knows both consumers, and neither has received more messages.
     tokio::time::sleep(Duration::from_millis(50)).await;
     let left = (

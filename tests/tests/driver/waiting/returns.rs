@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use amqp_client::codec::{ReplyCode, connection};
 use amqp_client::error::Initiator;
-use amqp_client::{ConfirmOptions, Missed, Outcome, Returned};
+use amqp_client::{ConfirmOptions, FollowedBy, Missed, Outcome, Returned};
 use futures_util::StreamExt;
 use futures_util::future::{join_all, poll_immediate};
 
-use crate::support::{confirm_channel, confirming, confirming_with, settle};
+use crate::support::{confirm_channel, confirming, confirming_with, mandatory, settle};
 
 use super::{MINUTE, block, publish};
 
@@ -31,7 +31,11 @@ async fn message_that_comes_back_without_a_confirm_is_in_the_stream_of_returns()
     peer.send_return(&first, ReplyCode::NO_ROUTE, "NO_ROUTE")
         .await;
     peer.send_ack(on, 1, false).await;
-    assert_eq!(next_return(&mut returns).await, "1");
+    let returned = returns.next().await.unwrap().unwrap();
+    assert_eq!(returned.publication.message, mandatory("1"));
+    assert_eq!(returned.followed_by, FollowedBy::Ack);
+    let waited = channel.wait_for_confirms(MINUTE).await;
+    assert_eq!(waited.unwrap_err().not_acked().unwrap().returned, 1);
     // The confirm was dropped after its outcome, which nobody has taken.
     let confirm = publish(&channel, "2").await.unwrap();
     let second = peer.expect_publish().await;

@@ -15,19 +15,23 @@ use super::{closed_with, given_back, one_in_flight, publish};
 
 #[tokio::test(start_paused = true)]
 async fn try_publish_gives_the_message_back_when_full() {
-    let (mut peer, _connection, channel, on) = confirming_with(one_in_flight()).await;
-    let first = channel.try_publish("e", "k", mandatory("1")).unwrap();
-    let refused = channel.try_publish("e", "k", mandatory("2"));
-    assert_eq!(given_back(refused), (NotSent::Full, "2".to_owned()));
-    peer.expect_publish().await;
-    peer.send_ack(on, 1, false).await;
-    assert_eq!(first.await, Outcome::Acked);
-    // The next publish uses the number of the refused one.
-    let second = channel.try_publish("e", "k", mandatory("3")).unwrap();
-    assert_eq!(second.sequence_number(), 2);
-    assert_eq!(peer.expect_publish().await.body, "3");
-    peer.send_ack(on, 2, false).await;
-    assert_eq!(second.await, Outcome::Acked);
+    for options in [one_in_flight(), ConfirmOptions::default().max_bytes(1)] {
+        let (mut peer, _connection, channel, on) = confirming_with(options).await;
+        let first = channel.try_publish("e", "k", mandatory("1")).unwrap();
+        let status = channel.status();
+        assert_eq!((status.in_flight, status.bytes_in_flight), (1, 1));
+        let refused = channel.try_publish("e", "k", mandatory("2"));
+        assert_eq!(given_back(refused), (NotSent::Full, "2".to_owned()));
+        peer.expect_publish().await;
+        peer.send_ack(on, 1, false).await;
+        assert_eq!(first.await, Outcome::Acked);
+        // The next publish uses the number of the refused one.
+        let second = channel.try_publish("e", "k", mandatory("3")).unwrap();
+        assert_eq!(second.sequence_number(), 2);
+        assert_eq!(peer.expect_publish().await.body, "3");
+        peer.send_ack(on, 2, false).await;
+        assert_eq!(second.await, Outcome::Acked);
+    }
 }
 
 /// A future that waits for room, and is not polled when there is room, does not keep others from taking it.
@@ -141,6 +145,10 @@ async fn who_waits_is_served_in_turn() {
     let mut bodies = Vec::new();
     for tag in 1..=18 {
         bodies.push(peer.expect_publish().await.body);
+        // No other publish passes the limit, whether it has waited or not.
+        peer.expect_silence(Duration::from_millis(100)).await;
+        let refused = channel.try_publish("e", "k", mandatory("new"));
+        assert_eq!(given_back(refused).0, NotSent::Full);
         peer.send_ack(on, tag, false).await;
     }
     let expected: Vec<String> = (0..=20)
