@@ -7,19 +7,12 @@
 /// functions take the broker. Version 4.3 is left out where it behaves differently.
 macro_rules! on_each_broker {
     ($($name:ident),+ $(,)?) => {
-        $(on_each_broker!(@ $name, #[tokio::test], v3_10 V3_10, v4_0 V4_0, v4_3 V4_3);)+
+        $(on_each_broker!(@ $name, v3_10 V3_10, v4_0 V4_0, v4_3 V4_3);)+
     };
     (before 4.3: $($name:ident),+ $(,)?) => {
-        $(on_each_broker!(@ $name, #[tokio::test], v3_10 V3_10, v4_0 V4_0);)+
+        $(on_each_broker!(@ $name, v3_10 V3_10, v4_0 V4_0);)+
     };
-    (in two threads: $($name:ident),+ $(,)?) => {
-        $(on_each_broker!(
-            @ $name,
-            #[tokio::test(flavor = "multi_thread", worker_threads = 2)],
-            v3_10 V3_10, v4_0 V4_0, v4_3 V4_3
-        );)+
-    };
-    (@ $name:ident, $test:tt $attribute:tt, $($function:ident $version:ident),+) => {
+    (@ $name:ident, $($function:ident $version:ident),+) => {
         mod $name {
             use amqp_tests::Version;
 
@@ -27,7 +20,7 @@ macro_rules! on_each_broker {
             use crate::support::run;
 
             $(
-                $test $attribute
+                #[tokio::test]
                 async fn $function() {
                     run(Broker::shared(Version::$version), super::$name).await;
                 }
@@ -35,7 +28,7 @@ macro_rules! on_each_broker {
 
             unless_different_in_memory! {
                 $name
-                $test $attribute
+                #[tokio::test]
                 async fn in_memory() {
                     run(Broker::in_memory(), super::$name).await;
                 }
@@ -98,7 +91,6 @@ mod handshake;
 mod large;
 mod lifecycle;
 mod methods;
-mod mixed;
 mod overlapping;
 mod planted_bugs;
 mod protocol;

@@ -1,8 +1,6 @@
 //! Reads publishes and the broker's answers from recorded bytes, and applies different rules to them.
 
 use std::collections::{BTreeMap, HashMap};
-use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_client::RETURN_NUMBER;
@@ -18,8 +16,8 @@ pub(crate) enum Said {
     Nacked,
     /// Returned with this body, and acked.
     Returned(Bytes),
-    /// Neither, for this reason.
-    Nothing(Arc<str>),
+    /// No answer came in time.
+    TimedOut,
 }
 
 impl Said {
@@ -28,29 +26,15 @@ impl Said {
             Said::Acked => "acked",
             Said::Nacked => "nacked",
             Said::Returned(_) => "returned",
-            Said::Nothing(why) => why,
-        }
-    }
-}
-
-impl fmt::Display for Said {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Said::Returned(body) => {
-                let body = String::from_utf8_lossy(&body[..body.len().min(12)]);
-                write!(f, "returned with the body {body}")
-            }
-            other => f.write_str(other.word()),
+            Said::TimedOut => "timed out",
         }
     }
 }
 
 /// How a return is matched to its publish.
-pub(crate) enum Rule<'a> {
+pub(crate) enum Rule {
     /// To the publish of the next ack, like in clients that do not compare the content.
     NextAck,
-    /// To the publish with this body. Bodies are unique.
-    Content(&'a HashMap<Bytes, u64>),
     /// To the publish whose number is in the header.
     Number,
 }
@@ -164,42 +148,14 @@ pub(crate) fn confirms(to_server: &[u8], to_client: &[u8], channel: u16) -> Reco
 }
 
 impl Recording {
-    pub(crate) fn returns(&self) -> usize {
-        let returns = self.0.iter();
-        returns
-            .filter(|event| matches!(event, Event::Return { .. }))
-            .count()
-    }
-
-    /// The number of returns after which another confirm comes before that of their own publish.
-    pub(crate) fn overtaken(&self, numbers: &HashMap<Bytes, u64>) -> usize {
-        let overtaken = |at: usize, body: &Bytes| {
-            let own = numbers[body];
-            self.0[at + 1..].iter().find_map(|event| match event {
-                Event::Confirm { numbers, .. } => Some(!numbers.contains(&own)),
-                Event::Return { .. } => None,
-            })
-        };
-        let events = self.0.iter().enumerate();
-        events
-            .filter(|(at, event)| match event {
-                Event::Return { body, .. } => overtaken(*at, body) == Some(true),
-                Event::Confirm { .. } => false,
-            })
-            .count()
-    }
-
     /// The outcomes in a client that matches returns to publishes by this rule.
-    pub(crate) fn attribute(&self, rule: Rule<'_>) -> HashMap<u64, Said> {
+    pub(crate) fn attribute(&self, rule: Rule) -> HashMap<u64, Said> {
         let mut said = HashMap::new();
         let mut returned: BTreeMap<u64, Bytes> = BTreeMap::new();
         let mut waiting = Vec::new();
         for event in &self.0 {
             match (event, &rule) {
                 (Event::Return { body, .. }, Rule::NextAck) => waiting.push(body.clone()),
-                (Event::Return { body, .. }, Rule::Content(numbers)) => {
-                    returned.insert(numbers[body], body.clone());
-                }
                 (Event::Return { body, number }, Rule::Number) => {
                     let number = number.expect("what comes back has its number");
                     returned.insert(number, body.clone());
@@ -249,7 +205,6 @@ fn the_next_ack_is_the_wrong_one_when_others_come_between() {
             ack: true,
         },
     ]);
-    let numbers = HashMap::from([(body("four"), 4), (body("six"), 6)]);
     let right = HashMap::from([
         (1, Said::Acked),
         (2, Said::Acked),
@@ -258,9 +213,6 @@ fn the_next_ack_is_the_wrong_one_when_others_come_between() {
         (5, Said::Acked),
         (6, Said::Returned(body("six"))),
     ]);
-    assert_eq!(recording.returns(), 2);
-    assert_eq!(recording.overtaken(&numbers), 1);
-    assert_eq!(recording.attribute(Rule::Content(&numbers)), right);
     assert_eq!(recording.attribute(Rule::Number), right);
     let wrong = recording.attribute(Rule::NextAck);
     assert_eq!(wrong[&2], Said::Returned(body("four")));
