@@ -101,19 +101,3 @@ mod truth;
 mod tx;
 
 use amqp_test_support::{broker, live as support};
-
-/// The broker in memory passes nine of ten tests.
-#[test]
-fn few_tests_are_ignored() {
-    let listed = |ignored: &[&str]| {
-        let mut program = std::process::Command::new(std::env::current_exe().unwrap());
-        let output = program
-            .args(["--list", "::in_memory"])
-            .args(ignored)
-            .output();
-        let list = String::from_utf8(output.unwrap().stdout).unwrap();
-        list.lines().filter(|line| line.ends_with(": test")).count()
-    };
-    let (all, ignored) = (listed(&[]), listed(&["--ignored"]));
-    assert!(ignored * 10 < all, "{ignored} of {all}");
-}

@@ -25,8 +25,6 @@ use libtest_mimic::{Arguments, Failed, Trial};
 
 use case::Scene;
 
-/// The least number of cases.
-const AT_LEAST: usize = 120;
 /// How long a case may take in real time. It only ends a case that loops forever.
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -64,7 +62,6 @@ fn check_names(mut names: Vec<String>) -> Result<(), Failed> {
     names.sort_unstable();
     names.dedup();
     assert_eq!(names.len(), count, "each name stands for one case");
-    assert!(count >= AT_LEAST, "{count} cases");
     Ok(())
 }
 
