@@ -17,18 +17,18 @@ use crate::support::{
 };
 
 on_each_broker!(
-    what_the_server_says,
-    what_the_broker_sees,
+    server_properties_and_agreed_limits,
+    the_broker_lists_the_client_properties,
     last_handle_dropped,
     last_handle_dropped_with_confirms_alive,
     close_waits_for_confirms,
-    close_says_code_and_text,
+    close_sends_its_code_and_text,
     closed_by_an_operator,
     heartbeats,
     channels_up_to_the_limit,
 );
 
-async fn what_the_server_says(broker: &'static Broker) {
+async fn server_properties_and_agreed_limits(broker: &'static Broker) {
     let vhost = broker.vhost("lifecycle").await;
     let connection = connect(&vhost.uri).await;
     let server = connection.server();
@@ -73,7 +73,7 @@ async fn what_the_server_says(broker: &'static Broker) {
     connection.close().await.unwrap();
 }
 
-async fn what_the_broker_sees(broker: &'static Broker) {
+async fn the_broker_lists_the_client_properties(broker: &'static Broker) {
     let vhost = broker.vhost("lifecycle").await;
     let options = ConnectOptions::try_from(vhost.uri.as_str())
         .unwrap()
@@ -232,7 +232,7 @@ async fn close_waits_for_confirms(broker: &'static Broker) {
     assert_eq!(error.kind(), ErrorKind::ConnectionClosed);
 }
 
-async fn close_says_code_and_text(broker: &'static Broker) {
+async fn close_sends_its_code_and_text(broker: &'static Broker) {
     let vhost = broker.vhost("lifecycle").await;
     let (_proxy, link, connection) = connect_through(broker, &vhost, |options| options).await;
     let channel = channel(&connection).await;

@@ -48,7 +48,7 @@ macro_rules! unless_different_in_memory {
         #[ignore = "RabbitMQ 4.0 speaks AMQP 1.0 too"]
         $($test)+
     };
-    (headers_nested_without_end $($test:tt)+) => {
+    (deeply_nested_headers $($test:tt)+) => {
         #[ignore = "it refuses headers that are nested too deeply"]
         $($test)+
     };
@@ -72,11 +72,11 @@ macro_rules! unless_different_in_memory {
         #[ignore = "the test kills the queue's Erlang process"]
         $($test)+
     };
-    (what_the_broker_sees $($test:tt)+) => {
+    (the_broker_lists_the_client_properties $($test:tt)+) => {
         #[ignore = "it does not list what clients say about themselves"]
         $($test)+
     };
-    (what_the_server_says $($test:tt)+) => {
+    (server_properties_and_agreed_limits $($test:tt)+) => {
         #[ignore = "it does not say that it is RabbitMQ"]
         $($test)+
     };

@@ -24,19 +24,19 @@ use crate::support::{
 on_each_broker!(before 4.3: delivery_limits);
 on_each_broker!(
     times_to_live_and_dead_letters,
-    deaths_and_forwarding,
+    dead_letter_history_and_forwarding,
     full_queues,
     priorities,
-    copies,
+    cc_and_bcc,
     exchanges_bound_to_exchanges,
     headers_exchanges,
     consumer_priorities,
     single_active_consumers,
-    queues_that_go_by_themselves,
+    queues_that_are_deleted_automatically,
     streams,
-    methods_without_an_answer,
-    refusals_without_an_answer,
-    what_is_refused_here_is_refused_there,
+    no_wait_methods,
+    refused_no_wait_methods,
+    brokers_refuse_what_the_client_refuses,
     a_consumer_tag_used_twice,
 );
 
@@ -201,7 +201,7 @@ async fn priorities(broker: &'static Broker) {
     connection.close().await.unwrap();
 }
 
-async fn copies(broker: &'static Broker) {
+async fn cc_and_bcc(broker: &'static Broker) {
     let vhost = broker.vhost("methods").await;
     let connection = connect(&vhost.uri).await;
     let mut raw = raw(broker.address(), &vhost).await;
@@ -275,7 +275,7 @@ async fn take(channel: &Channel, queue: &str) -> Delivery {
     taken.expect("just taken").delivery
 }
 
-async fn deaths_and_forwarding(broker: &'static Broker) {
+async fn dead_letter_history_and_forwarding(broker: &'static Broker) {
     let vhost = broker.vhost("methods").await;
     let connection = connect(&vhost.uri).await;
     let channel = channel(&connection).await;
@@ -400,7 +400,7 @@ async fn single_active_consumers(broker: &'static Broker) {
     connection.close().await.unwrap();
 }
 
-async fn queues_that_go_by_themselves(broker: &'static Broker) {
+async fn queues_that_are_deleted_automatically(broker: &'static Broker) {
     let vhost = broker.vhost("methods").await;
     let connection = connect(&vhost.uri).await;
     let channel = channel(&connection).await;
@@ -516,7 +516,7 @@ async fn streams(broker: &'static Broker) {
 }
 
 /// All are sent at once. When the last call is answered, all have taken effect.
-async fn methods_without_an_answer(broker: &'static Broker) {
+async fn no_wait_methods(broker: &'static Broker) {
     let vhost = broker.vhost("methods").await;
     let connection = connect(&vhost.uri).await;
     let channel = channel(&connection).await;
@@ -583,7 +583,7 @@ async fn methods_without_an_answer(broker: &'static Broker) {
     connection.close().await.unwrap();
 }
 
-async fn refusals_without_an_answer(broker: &'static Broker) {
+async fn refused_no_wait_methods(broker: &'static Broker) {
     let vhost = broker.vhost("methods").await;
     let connection = connect(&vhost.uri).await;
     // A passive declaration can close the channel even without an answer. The next call returns the reason.
@@ -614,7 +614,7 @@ async fn refusals_without_an_answer(broker: &'static Broker) {
 }
 
 /// The client refuses these before they are sent. In raw frames, the broker refuses them.
-async fn what_is_refused_here_is_refused_there(broker: &'static Broker) {
+async fn brokers_refuse_what_the_client_refuses(broker: &'static Broker) {
     let vhost = broker.vhost("methods").await;
     let reserved = short!("amq.mine");
     let declare = exchange::Declare {

@@ -18,7 +18,7 @@ use crate::support::{
 on_each_broker!(
     outside_confirm_mode,
     with_every_property_and_re_encoded_headers,
-    of_equal_messages,
+    equal_messages_get_their_own_outcomes,
     what_prevents_a_return,
 );
 
@@ -123,7 +123,7 @@ async fn with_every_property_and_re_encoded_headers(broker: &'static Broker) {
     connection.close().await.unwrap();
 }
 
-async fn of_equal_messages(broker: &'static Broker) {
+async fn equal_messages_get_their_own_outcomes(broker: &'static Broker) {
     let vhost = broker.vhost("returns").await;
     let connection = connect(&vhost.uri).await;
     declare(&connection, "q").await;

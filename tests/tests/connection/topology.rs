@@ -10,7 +10,7 @@ use amqp_client::{
 use crate::broker::Broker;
 use crate::support::{channel, confirm_channel, connect, raw, soon, until};
 
-on_each_broker!(queues_and_their_counts, refusals_close_their_channel_alone,);
+on_each_broker!(queues_and_their_counts, a_refusal_closes_only_its_channel,);
 
 async fn publish_acked(connection: &Connection, exchange: &'static str, key: &'static str) {
     let channel = confirm_channel(connection).await;
@@ -93,7 +93,7 @@ async fn refused<R: std::fmt::Debug>(
     assert_eq!(again.closed(), Some(closed));
 }
 
-async fn refusals_close_their_channel_alone(broker: &'static Broker) {
+async fn a_refusal_closes_only_its_channel(broker: &'static Broker) {
     let vhost = broker.vhost("topology").await;
     let connection = connect(&vhost.uri).await;
     let survivor = channel(&connection).await;

@@ -172,7 +172,7 @@ fn every_fact_has_a_test() {
 }
 
 #[test]
-fn what_is_no_test_is_told() {
+fn a_missing_test_is_reported() {
     let source = "on_each_broker!(listed,\n    second\n);\nasync fn listed() {}\nasync fn second() {}\n\
                   #[tokio::test(start_paused = true)]\n/// Why.\nasync fn alone() {}\nfn helper() {}\n";
     for test in ["listed", "second", "alone"] {
@@ -424,7 +424,7 @@ fn comments_name_files_that_exist() {
 }
 
 #[test]
-fn what_a_command_names_in_vain_is_told() {
+fn a_missing_package_target_or_file_is_reported() {
     let repository = Repository::read();
     let cases: [(&str, &[&str]); 7] = [
         ("cargo test -p amqp-tests --test documents", &[]),

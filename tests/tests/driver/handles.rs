@@ -38,7 +38,7 @@ async fn last_handle_closes_politely() {
 
 /// Channels, consumers, deliveries, ackers and confirms are handles of the connection too.
 #[tokio::test(start_paused = true)]
-async fn anything_of_a_connection_keeps_it_open() {
+async fn any_handle_keeps_the_connection_open() {
     let (mut peer, connection) = connected().await;
     let (channel, on) = plain_channel(&mut peer, &connection).await;
     drop(connection);
@@ -148,7 +148,7 @@ fn runtime() -> Runtime {
 
 /// The runtime of the connection is shut down. Tasks on another runtime that wait for the connection get an error.
 #[test]
-fn runtime_that_goes_leaves_nobody_waiting() {
+fn a_runtime_shutdown_leaves_nobody_waiting() {
     let (connections, elsewhere) = (runtime(), runtime());
     let (mut peer, stream) = Peer::in_memory(64 * 1024);
     let server = elsewhere.spawn(async move {
@@ -241,7 +241,7 @@ fn runtime_that_goes_leaves_nobody_waiting() {
 
 /// The runtime is shut down during the handshake.
 #[test]
-fn runtime_that_goes_during_the_handshake() {
+fn a_runtime_shutdown_during_the_handshake() {
     let (connections, elsewhere) = (runtime(), runtime());
     let (mut peer, stream) = Peer::in_memory(64 * 1024);
     let (sender, receiver) = mpsc::channel();

@@ -304,7 +304,7 @@ async fn publish(channel: &Channel, message: Message) -> Result<(), Property> {
 
 /// Each method is sent at once with its no-wait bit, in order, although an earlier call is unanswered.
 #[tokio::test(start_paused = true)]
-async fn methods_without_an_answer() {
+async fn no_wait_methods() {
     let (mut peer, connection) = connected().await;
     let (channel, on) = plain_channel(&mut peer, &connection).await;
     let unanswered = channel.queue_purge("other");

@@ -46,7 +46,7 @@ fn says(text: &str, parts: &[&str]) {
 }
 
 #[tokio::test]
-async fn files_that_are_not_there_or_not_what_they_should_be() {
+async fn missing_and_invalid_files() {
     let directory = TempDir::new().unwrap();
     let authority = Authority::new("The tests", directory.path());
     let client = authority.client("guest");
@@ -164,7 +164,7 @@ async fn settings_that_do_not_go_together() {
 }
 
 #[tokio::test]
-async fn a_name_that_is_none() {
+async fn an_invalid_server_name_is_refused() {
     let tls = Tls::new().verify(Verify::None).server_name("not a name");
     let (error, text) = config_error(tls).await;
     assert_eq!(
@@ -300,7 +300,7 @@ async fn an_installed_provider_is_used() {
 }
 
 #[tokio::test]
-async fn a_ready_configuration_and_the_name_that_is_sent() {
+async fn the_server_name_that_is_sent() {
     let directory = TempDir::new().unwrap();
     let authority = Authority::new("The tests", directory.path());
     let server = authority.server(&["localhost", "127.0.0.1", "rabbit.example"], Validity::Now);

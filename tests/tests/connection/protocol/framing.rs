@@ -21,7 +21,7 @@ on_each_broker!(
     header_of_another_protocol,
     smallest_frames,
     headers_of_every_type,
-    headers_nested_without_end,
+    deeply_nested_headers,
 );
 
 /// A stream that replaces the first eight bytes of the client.
@@ -243,7 +243,7 @@ fn nested(levels: usize) -> Vec<u8> {
     table
 }
 
-async fn headers_nested_without_end(broker: &'static Broker) {
+async fn deeply_nested_headers(broker: &'static Broker) {
     let vhost = broker.vhost("facts").await;
     let connection = connect(&vhost.uri).await;
     declare(&connection, "q").await;

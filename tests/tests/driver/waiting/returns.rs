@@ -103,7 +103,7 @@ async fn every_stream_of_returns_ends_with_the_channel() {
 
 /// With several readers, each return goes to one of them.
 #[tokio::test(start_paused = true)]
-async fn returns_are_shared_among_who_reads_them() {
+async fn each_return_goes_to_one_reader() {
     let (mut peer, _connection, channel, on) = confirming().await;
     let readers: Vec<_> = (0..3)
         .map(|_| {

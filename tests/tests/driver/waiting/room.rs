@@ -128,7 +128,7 @@ async fn a_publish_that_select_leaves_unpolled_blocks_nobody() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_is_served_in_turn() {
+async fn waiting_publishes_are_sent_in_order() {
     let (mut peer, _connection, channel, on) = confirming_with(one_in_flight()).await;
     let first = publish(&channel, "0").await.unwrap();
     let waiting: Vec<_> = (1..=20)
