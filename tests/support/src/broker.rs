@@ -50,14 +50,6 @@ impl Broker {
         Self::Memory(starting.await.unwrap().unwrap())
     }
 
-    /// Starts another broker like this one, for one test.
-    pub async fn alone(&self) -> Self {
-        match self {
-            Self::Node(node) => Self::Node(amqp_tests::Broker::start(node.version()).await),
-            Self::Memory(_) => Self::in_memory().await,
-        }
-    }
-
     /// Its version of RabbitMQ, or the version whose behaviour it has.
     pub fn version(&self) -> Version {
         match self {
@@ -180,22 +172,6 @@ impl Broker {
                     client.close(ReplyCode::CONNECTION_FORCED, reason);
                 }
             }
-        }
-    }
-
-    /// Blocks publishers.
-    pub async fn raise_alarm(&self) {
-        match self {
-            Self::Node(node) => node.raise_alarm().await,
-            Self::Memory(broker) => broker.block("low on memory"),
-        }
-    }
-
-    /// Unblocks publishers.
-    pub async fn clear_alarm(&self) {
-        match self {
-            Self::Node(node) => node.clear_alarm().await,
-            Self::Memory(broker) => broker.unblock(),
         }
     }
 

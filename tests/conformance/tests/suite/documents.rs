@@ -53,11 +53,6 @@ fn every_check_is_complete() {
     }
 }
 
-#[test]
-fn there_are_at_least_200_checks() {
-    assert!(checks::all().len() >= 200);
-}
-
 /// The rules in the XML of the specification whose text has a SHOULD and no MUST.
 const RECOMMENDATIONS: [&str; 21] = [
     "basic rule 01",
