@@ -60,6 +60,10 @@ macro_rules! unless_different_in_memory {
         #[ignore = "it accepts large logins, as RabbitMQ 4.3 does"]
         $($test)+
     };
+    (names_that_are_not_utf8 $($test:tt)+) => {
+        #[ignore = "it takes any bytes as a name"]
+        $($test)+
+    };
     (names_beyond_ascii $($test:tt)+) => {
         #[ignore = "it cuts a long text between characters, RabbitMQ 4.0 fails with an internal error"]
         $($test)+

@@ -2,7 +2,7 @@
 
 use amqp_client::auth::{AuthError, Credentials, Login, Mechanism, Secret};
 use amqp_client::codec::basic::Properties;
-use amqp_client::codec::{MethodId, ReplyCode, short};
+use amqp_client::codec::{MethodId, ReplyCode, ShortStr, short};
 use amqp_client::error::{Closed, Error, ErrorKind, HandshakeError, Initiator};
 use amqp_client::{ConnectOptions, Connection, Message, Outcome, QueueDeclare, UnknownReason};
 use amqp_tests::Version;
@@ -15,6 +15,7 @@ on_each_broker!(
     properties_that_the_broker_refuses,
     passive_declares_without_permission,
     names_beyond_ascii,
+    names_that_are_not_utf8,
 );
 
 /// PLAIN, and an invalid response for it.
@@ -177,6 +178,21 @@ async fn names_beyond_ascii(broker: &'static Broker) {
             assert_eq!(*connection.closed().await, *closed);
         }
     }
+}
+
+async fn names_that_are_not_utf8(broker: &'static Broker) {
+    let vhost = broker.vhost("facts").await;
+    let connection = connect(&vhost.uri).await;
+    let channel = confirm_channel(&connection).await;
+    let bytes = ShortStr::try_from(b"\xff").unwrap();
+    let confirm = channel.publish("", &bytes, Message::new("x")).await;
+    let outcome = soon("an outcome", confirm.unwrap()).await;
+    assert!(matches!(outcome, Outcome::Acked), "{outcome:?}");
+
+    let error = soon("a refusal", channel.queue_declare(QueueDeclare::new(bytes))).await;
+    let error = error.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::ConnectionClosed, "{error}");
+    assert_eq!(error.closed().unwrap().code, ReplyCode::FRAME_ERROR);
 }
 
 fn by_the_broker_or_cut(closed: &Closed) -> bool {
