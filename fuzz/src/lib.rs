@@ -19,6 +19,7 @@ mod matching;
 mod memory;
 mod methods;
 mod model;
+mod observer;
 mod properties;
 mod round_trip;
 mod server;
@@ -51,6 +52,7 @@ pub use framed::framed;
 pub use frames::frames;
 pub use matching::matching;
 pub use methods::methods;
+pub use observer::observer;
 pub use properties::properties;
 pub use round_trip::round_trip;
 pub use server::server;
@@ -77,6 +79,7 @@ pub const TARGETS: &[Target] = &[
     #[cfg(feature = "client")]
     ("connection", connection),
     ("server", server),
+    ("observer", observer),
     #[cfg(feature = "differential")]
     ("differential", differential),
     #[cfg(feature = "capture")]
