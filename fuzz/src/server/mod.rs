@@ -3,6 +3,7 @@
 mod acts;
 mod client;
 mod events;
+mod exact;
 mod late;
 mod sending;
 mod steps;
@@ -33,7 +34,12 @@ use crate::watch::Watch;
 /// stays below what was sent calls for.
 ///
 /// If the input has a generated conversation, that client takes a turn before each step, and finishes after the last.
+///
+/// An input that begins with `<model>` has tamer steps, whose exact results a model knows.
 pub fn server(data: &[u8]) {
+    if let Some(steps) = data.strip_prefix(exact::PREFIX) {
+        return exact::session(steps);
+    }
     let (data, conversation) = conversation::split(data, Violation::OF_CLIENTS);
     let mut u = Unstructured::new(data);
     let Ok(setup) = u.arbitrary::<Setup>() else {

@@ -1,0 +1,50 @@
+//! Sessions in which a plain model knows each event and each frame of the server.
+
+mod commands;
+mod consuming;
+mod limits;
+mod methods;
+mod model;
+mod outcomes;
+mod reading;
+mod seen;
+mod sending;
+mod setup;
+mod steps;
+mod stored;
+mod wire;
+
+use self::model::Model;
+use self::setup::Setup;
+use self::steps::{THEMES, Theme};
+
+/// An input that begins with this text is for the model.
+pub(super) const PREFIX: &[u8] = b"<model>";
+
+/// Longer inputs reach nothing new, and the model is slow.
+const STEPS_MAX: usize = 60;
+
+/// After the prefix, an input has a theme, the bytes of a [`Setup`], and three bytes for each step.
+/// One that is too short for that tries a single limit, and a stored message.
+pub(super) fn session(data: &[u8]) {
+    let Some((&[theme, ref setup @ ..], steps)) = data.split_first_chunk::<10>() else {
+        if let [trial, count, offset, flags, ..] = *data {
+            limits::try_one(trial, count, offset, flags);
+            stored::check(trial, count, offset, flags);
+        }
+        return;
+    };
+    let theme: Theme = THEMES[usize::from(theme) % THEMES.len()];
+    let mut model = Model::new(Setup::new(*setup));
+    for step in steps.chunks_exact(3).take(STEPS_MAX) {
+        model.take(theme, step[0], step[1], step[2]);
+        if model.has_ended {
+            return model.run();
+        }
+    }
+    model.finish(data.len().is_multiple_of(2));
+}
+
+fn bit(byte: u8, index: u8) -> bool {
+    byte >> index & 1 == 1
+}
