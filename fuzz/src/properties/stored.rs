@@ -5,12 +5,13 @@ use amqp_codec::{DecodeError, Limits};
 
 use crate::model::{self, Field};
 
-const BODY: &[u8] = b"body";
-
 /// Checks a record with these bytes as its properties, and damaged copies of it.
 pub(super) fn check_stored(properties: &[u8]) {
-    let mut record: Vec<u8> = b"\x01\x02ex\x03key".to_vec();
-    for part in [properties, BODY] {
+    let choice: u8 = properties.last().copied().unwrap_or(0);
+    let (exchange, key) = (vec![b'e'; choice.into()], vec![b'k'; (!choice).into()]);
+    let body: Vec<u8> = vec![b'b'; usize::from(choice) * 33];
+    let mut record: Vec<u8> = [&[1, choice][..], &exchange, &[!choice], &key].concat();
+    for part in [properties, &body] {
         record.extend_from_slice(&(part.len() as u64).to_be_bytes());
         record.extend_from_slice(part);
     }
@@ -20,14 +21,13 @@ pub(super) fn check_stored(properties: &[u8]) {
         fault(properties).map(StoredError::Properties)
     );
     if let Ok(message) = Message::from_stored(record.clone()) {
-        assert_eq!(message.exchange(), "ex");
-        assert_eq!(message.routing_key(), "key");
+        assert_eq!(message.exchange().as_bytes(), exchange);
+        assert_eq!(message.routing_key().as_bytes(), key);
         assert_eq!(message.raw_properties().as_bytes(), properties);
-        assert_eq!(message.body(), BODY);
+        assert_eq!(message.body(), body);
         assert_eq!(message.to_stored(), record);
     }
 
-    let choice: u8 = properties.last().copied().unwrap_or(0);
     for len in [usize::from(choice) % record.len(), record.len() - 1] {
         assert_eq!(error(&record[..len]), Some(StoredError::Truncated));
     }

@@ -11,7 +11,6 @@ mod seen;
 mod sending;
 mod setup;
 mod steps;
-mod stored;
 mod wire;
 
 use self::model::Model;
@@ -25,12 +24,11 @@ pub(super) const PREFIX: &[u8] = b"<model>";
 const STEPS_MAX: usize = 60;
 
 /// After the prefix, an input has a theme, the bytes of a [`Setup`], and three bytes for each step.
-/// One that is too short for that tries a single limit, and a stored message.
+/// One that is too short for that tries a single limit.
 pub(super) fn session(data: &[u8]) {
     let Some((&[theme, ref setup @ ..], steps)) = data.split_first_chunk::<10>() else {
         if let [trial, count, offset, flags, ..] = *data {
             limits::try_one(trial, count, offset, flags);
-            stored::check(trial, count, offset, flags);
         }
         return;
     };
