@@ -15,6 +15,7 @@ mod differential;
 #[cfg(feature = "framed")]
 mod framed;
 mod frames;
+mod link;
 mod matching;
 mod memory;
 mod methods;
@@ -50,6 +51,7 @@ pub use differential::differential;
 #[cfg(feature = "framed")]
 pub use framed::framed;
 pub use frames::frames;
+pub use link::link;
 pub use matching::matching;
 pub use methods::methods;
 pub use observer::observer;
@@ -74,6 +76,7 @@ pub const TARGETS: &[Target] = &[
     ("matching", matching),
     ("content", content),
     ("round_trip", round_trip),
+    ("link", link),
     #[cfg(feature = "client")]
     ("uri", uri),
     #[cfg(feature = "client")]

@@ -77,7 +77,7 @@ macro_rules! replay {
 
 replay! {
     frames framed methods properties tables matching content round_trip uri connection server
-    observer differential capture certificates
+    link observer differential capture certificates
 }
 
 /// The files and folders in a folder, without what follows the point.
