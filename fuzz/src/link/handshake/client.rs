@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use amqp_codec::connection::{Open, OpenOk, SecureOk, Start, StartOk, Tune, TuneOk};
 use amqp_codec::link::Wanted;
 use amqp_codec::link::handshake::{ClientHandshake, ClientStep, HandshakeError, Negotiated};
-use amqp_codec::{Frame, Method, ShortStr, Table, TooLong};
+use amqp_codec::{Frame, Method, MethodId, ShortStr, Table, TooLong};
 
 use super::dialog::{Dialog, Event, Side};
 use super::values::{self, cut};
@@ -76,16 +76,22 @@ fn script(dialog: &mut Client<'_>, settings: &Settings) -> Result<Infallible, Ha
         ..Open::default()
     });
     let open_ok = |_: &mut Choices<'_>| Event::Method(OpenOk::default().into());
-    match dialog.waits(ClientStep::Receive, open_ok)? {
+    match dialog.waits(
+        ClientStep::Receive,
+        &[MethodId::CONNECTION_OPEN_OK],
+        open_ok,
+    )? {
         Event::Method(Method::ConnectionOpenOk(_)) => Err(dialog.opens(ClientStep::Done)),
         other => Err(other.unexpected()),
     }
 }
 
 fn start(dialog: &mut Client<'_>) -> Result<Start<'static>, HandshakeError> {
-    let event = dialog.waits(ClientStep::Receive, |choices| {
-        Event::Method(values::start(choices))
-    })?;
+    let event = dialog.waits(
+        ClientStep::Receive,
+        &[MethodId::CONNECTION_START],
+        |choices| Event::Method(values::start(choices)),
+    )?;
     let Event::Method(Method::ConnectionStart(start)) = event else {
         return Err(event.unexpected());
     };
@@ -101,7 +107,7 @@ fn log_in(
     start: Start<'static>,
 ) -> Result<(), HandshakeError> {
     let step = ClientStep::Login(start.clone());
-    let event = dialog.waits(step, |choices| Event::Answer(login(choices)))?;
+    let event = dialog.waits(step, &[], |choices| Event::Answer(login(choices)))?;
     let (mechanism, response): (ShortStr<'static>, Vec<u8>) = match event {
         Event::Answer(Answer::LogInPlain { user, password }) => {
             let parts: [&[u8]; 3] = [b"", user.as_bytes(), password.as_bytes()];
@@ -129,10 +135,13 @@ fn log_in(
 
 /// Any number of challenges, until the server proposes its limits.
 fn challenges(dialog: &mut Client<'_>, proposal: Tune) -> Result<Tune, HandshakeError> {
+    const ALLOWED: &[MethodId] = &[MethodId::CONNECTION_SECURE, MethodId::CONNECTION_TUNE];
     loop {
-        let event = dialog.waits(ClientStep::Receive, |choices| match choices.one_in(3) {
-            true => Event::Method(values::secure(choices)),
-            false => Event::Method(proposal.into()),
+        let event = dialog.waits(ClientStep::Receive, ALLOWED, |choices| {
+            match choices.one_in(3) {
+                true => Event::Method(values::secure(choices)),
+                false => Event::Method(proposal.into()),
+            }
         })?;
         let step: ClientStep = match event {
             Event::Method(Method::ConnectionTune(proposed)) => return Ok(proposed),
@@ -141,7 +150,7 @@ fn challenges(dialog: &mut Client<'_>, proposal: Tune) -> Result<Tune, Handshake
             }
             other => return Err(other.unexpected()),
         };
-        match dialog.waits(step, |choices| Event::Answer(response(choices)))? {
+        match dialog.waits(step, &[], |choices| Event::Answer(response(choices)))? {
             Event::Answer(Answer::Respond(response)) => dialog.sends(SecureOk {
                 response: response.into(),
             }),

@@ -4,13 +4,13 @@ use std::fmt::Debug;
 
 use amqp_codec::connection::CloseOk;
 use amqp_codec::link::handshake::{HandshakeError, Negotiated};
-use amqp_codec::{Frame, Method};
+use amqp_codec::{Frame, Method, MethodId};
 
 use super::values;
 use crate::link::choices::Choices;
 
 /// The client's or the server's handshake.
-pub trait Side {
+pub trait Side: Clone {
     type Step: Debug + Clone + PartialEq;
     /// A call that answers a step.
     type Answer;
@@ -71,12 +71,15 @@ impl<'a, S: Side> Dialog<'a, S> {
         self.unsent.push(method.into());
     }
 
-    /// The side has come to `step`. Returns what happens to it next, which is mostly the `usual`.
+    /// The side has come to `step`, where the methods `allowed` have a place. Returns what happens
+    /// to it next, which is mostly the `usual`.
     pub fn waits(
         &mut self,
         step: S::Step,
+        allowed: &[MethodId],
         usual: impl Fn(&mut Choices<'a>) -> Event<'a, S::Answer>,
     ) -> Result<Event<'a, S::Answer>, HandshakeError> {
+        self.refuses_all_but(allowed);
         loop {
             // A caller may pass on what has arrived before it has sent everything.
             if !self.choices.one_in(4) {
@@ -109,7 +112,7 @@ impl<'a, S: Side> Dialog<'a, S> {
             let has: bool = values::has_capability(&self.negotiated.peer_properties, name);
             assert_eq!(self.negotiated.peer_has_capability(name), has);
         }
-        match self.waits(step, |choices| Event::Method(values::method(choices))) {
+        match self.waits(step, &[], |choices| Event::Method(values::method(choices))) {
             Ok(event) => event.unexpected(),
             Err(error) => error,
         }
@@ -137,6 +140,21 @@ impl<'a, S: Side> Dialog<'a, S> {
         assert_eq!(self.side.step(), last);
         if let Some(so_far) = self.side.so_far() {
             assert_eq!(*so_far, self.negotiated);
+        }
+    }
+
+    /// Tries each method of the handshake on a copy, because chance seldom brings a given method to
+    /// a given state.
+    fn refuses_all_but(&self, allowed: &[MethodId]) {
+        let methods = values::of_the_handshake().into_iter();
+        for method in methods.filter(|method| !allowed.contains(&method.id())) {
+            let error = HandshakeError::UnexpectedMethod(method.id());
+            let mut side: S = self.side.clone();
+            side.receive(&Frame::Method { channel: 0, method });
+            for _ in &self.unsent {
+                assert!(side.step().is_ok());
+            }
+            assert_eq!(side.step(), Err(error));
         }
     }
 

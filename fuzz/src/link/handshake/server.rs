@@ -4,7 +4,7 @@ use std::convert::Infallible;
 
 use amqp_codec::connection::{Close, OpenOk, Secure, Start, StartOk, Tune};
 use amqp_codec::link::handshake::{HandshakeError, Negotiated, ServerHandshake, ServerStep};
-use amqp_codec::{Frame, Method, ReplyCode, Table};
+use amqp_codec::{Frame, Method, MethodId, ReplyCode, Table};
 
 use super::dialog::{Dialog, Event, Side};
 use super::values::{self, FAILURE_CLOSE, cut};
@@ -70,10 +70,11 @@ fn start(dialog: &mut Server<'_>, settings: &Settings) -> Result<StartOk<'static
     });
     // The handshake begins with its first step, so nothing happens before that.
     dialog.compare(Ok(ServerStep::Receive));
-    let login: StartOk<'static> = match receive(dialog, values::start_ok)? {
-        Event::Method(Method::ConnectionStartOk(login)) => login.into_owned(),
-        other => return Err(other.unexpected()),
-    };
+    let login: StartOk<'static> =
+        match receive(dialog, MethodId::CONNECTION_START_OK, values::start_ok)? {
+            Event::Method(Method::ConnectionStartOk(login)) => login.into_owned(),
+            other => return Err(other.unexpected()),
+        };
     if !values::is_offered(login.mechanism.as_bytes(), settings.mechanisms.as_bytes()) {
         return Err(HandshakeError::Mechanism(login.mechanism));
     }
@@ -101,7 +102,7 @@ fn decide_login(
             }
             other => return Err(other.unexpected()),
         }
-        login.response = match receive(dialog, values::secure_ok)? {
+        login.response = match receive(dialog, MethodId::CONNECTION_SECURE_OK, values::secure_ok)? {
             Event::Method(Method::ConnectionSecureOk(answer)) => answer.response.into_owned(),
             other => return Err(other.unexpected()),
         };
@@ -110,7 +111,9 @@ fn decide_login(
 
 fn negotiate(dialog: &mut Server<'_>, proposal: Tune) -> Result<(), HandshakeError> {
     dialog.sends(proposal);
-    let event = receive(dialog, |choices| tune::answer(choices, proposal).into())?;
+    let event = receive(dialog, MethodId::CONNECTION_TUNE_OK, |choices| {
+        tune::answer(choices, proposal).into()
+    })?;
     let Event::Method(Method::ConnectionTuneOk(answer)) = event else {
         return Err(event.unexpected());
     };
@@ -120,7 +123,8 @@ fn negotiate(dialog: &mut Server<'_>, proposal: Tune) -> Result<(), HandshakeErr
 }
 
 fn open(dialog: &mut Server<'_>) -> Result<(), HandshakeError> {
-    dialog.negotiated.virtual_host = match receive(dialog, values::open)? {
+    dialog.negotiated.virtual_host = match receive(dialog, MethodId::CONNECTION_OPEN, values::open)?
+    {
         Event::Method(Method::ConnectionOpen(open)) => open.virtual_host.into_owned(),
         other => return Err(other.unexpected()),
     };
@@ -140,16 +144,19 @@ fn open(dialog: &mut Server<'_>) -> Result<(), HandshakeError> {
 
 fn receive<'a>(
     dialog: &mut Server<'a>,
+    allowed: MethodId,
     usual: impl Fn(&mut Choices<'a>) -> Method<'a>,
 ) -> Result<Event<'a, Answer>, HandshakeError> {
-    dialog.waits(ServerStep::Receive, |choices| Event::Method(usual(choices)))
+    dialog.waits(ServerStep::Receive, &[allowed], |choices| {
+        Event::Method(usual(choices))
+    })
 }
 
 fn decide<'a>(
     dialog: &mut Server<'a>,
     step: ServerStep,
 ) -> Result<Event<'a, Answer>, HandshakeError> {
-    dialog.waits(step, |choices| {
+    dialog.waits(step, &[], |choices| {
         Event::Answer(ServerHandshake::any_answer(choices))
     })
 }

@@ -59,6 +59,19 @@ pub fn method<'a>(choices: &mut Choices<'a>) -> Method<'a> {
     }
 }
 
+pub fn of_the_handshake() -> [Method<'static>; 8] {
+    [
+        Start::default().into(),
+        StartOk::default().into(),
+        Secure::default().into(),
+        SecureOk::default().into(),
+        connection::Tune::default().into(),
+        connection::TuneOk::default().into(),
+        Open::default().into(),
+        OpenOk::default().into(),
+    ]
+}
+
 pub fn start<'a>(choices: &mut Choices<'a>) -> Method<'a> {
     let (version_major, version_minor): (u8, u8) = match choices.one_in(8) {
         true => (choices.field(&[0, 9]) as u8, choices.field(&[9, 0]) as u8),

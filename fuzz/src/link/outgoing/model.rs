@@ -1,4 +1,4 @@
-//! What `Outgoing` must hold. The batch is plain bytes, and sizes are added up when they are needed.
+//! What `Outgoing` must hold. The batch is plain bytes, and sizes are added up on demand.
 
 use std::collections::VecDeque;
 
