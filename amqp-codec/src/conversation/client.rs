@@ -4,6 +4,7 @@
 
 mod channel;
 mod connections;
+mod consumers;
 mod ending;
 mod handshake;
 mod mistake;
@@ -76,7 +77,7 @@ pub(super) struct Client {
 /// ```text
 /// Handshake --> Working --> Finishing --> Reading --> Searching --> Closing --> Closed
 ///  ^  ^          | ^  |
-///  |  `----------' `--+-- Pausing, Violating, Interrupting
+///  |  `----------' `--+-- Pausing, Feeding, Violating, Interrupting
 ///  `------------------------- Restarting <--------'
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -86,6 +87,8 @@ enum Phase {
     Working,
     /// The client waits for all that the broker owes.
     Pausing,
+    /// The client publishes for the consumers of this channel, and then pauses.
+    Feeding(ChannelId),
     /// The violation follows as soon as its preconditions are met.
     Violating,
     /// The client waits as in a pause, and then has the work of this channel interrupted.
@@ -153,6 +156,7 @@ impl Client {
                     Phase::Handshake(_) | Phase::Closed => return,
                     Phase::Working | Phase::Violating => self.decide(network, referee),
                     Phase::Pausing => self.phase = Phase::Working,
+                    Phase::Feeding(on) => self.feed(on, network),
                     Phase::Interrupting(how, on) => {
                         self.send_last_frames(on, network);
                         self.follow(network, referee);
@@ -329,11 +333,7 @@ impl Client {
             {
                 referee.reply(on.number);
             }
-            (None, Method::BasicCancel(cancel)) => {
-                if let Some(channel) = self.channels.get_mut(&on) {
-                    channel.consumers.remove(cancel.consumer_tag.as_bytes());
-                }
-            }
+            (None, Method::BasicCancel(cancel)) => self.cancelled_by_broker(on, cancel, referee),
             (None, Method::ChannelFlow(flow)) => {
                 if let Some(channel) = self.channels.get_mut(&on) {
                     channel.is_paused = !flow.active;

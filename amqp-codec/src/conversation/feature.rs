@@ -101,6 +101,11 @@ features! {
         /// were confirmed or committed. What was not committed must not appear. Acked messages may
         /// come again, and `redelivered` may be forgotten.
         Restarts = "restarts",
+        /// Each consumer with room must get the messages of its queue, whatever becomes of other
+        /// consumers. Some have the same tag and, with `Connections`, the same channel number. Now
+        /// and then the client ends all consumers of a queue but one, and waits until that one is
+        /// served. The broker may cancel a consumer only if its queue is deleted.
+        EachConsumer = "each-consumer",
     }
 }
 

@@ -12,8 +12,8 @@
 //!    [`Reduction`] makes it short.
 //!
 //! A [`Workload`] is a client whose [`Feature`]s you choose. It can leave out what your broker
-//! lacks, and demand more: whole messages, their order, and no loss when a connection is cut or the
-//! broker restarts.
+//! lacks, and demand more: whole messages, their order, deliveries to each consumer, and no loss
+//! when a connection is cut or the broker restarts.
 //!
 //! # A broker, with cargo-fuzz
 //! ```no_run
@@ -71,8 +71,9 @@
 //! A client also follows its messages through the broker's queues, by their message ids:
 //!
 //! - Now and then it waits until each publish is confirmed, each unroutable mandatory message is
-//!   returned, and each consumer with room has what its queue holds. Like RabbitMQ, a broker must
-//!   also return such a message when its transaction commits.
+//!   returned, and no queue holds a message while one of its consumers has room. Like RabbitMQ, a
+//!   broker must also return such a message when its transaction commits. A consumer that gets
+//!   nothing can hide behind the others of its queue; [`Feature::EachConsumer`] finds it.
 //! - A message arrives with its body unchanged, only from the queues that are bound for it, and only
 //!   once it is committed. It comes again only after a requeue, and then with `redelivered`.
 //! - At the end it closes its channels and reads its queues. Each message must be where the acks,

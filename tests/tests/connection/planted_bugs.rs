@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use amqp_codec::conversation::{Action, Failure, Feature, Reduction, Violation, Workload, seed};
-use amqp_codec::{Frame, Limits, Method, MethodId, RawFrame, basic, frame, short, tx};
+use amqp_codec::{Frame, Limits, Method, MethodId, RawFrame, ShortStr, basic, frame, short, tx};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
 #[derive(Clone, Copy)]
@@ -22,6 +22,31 @@ enum Bug {
     Reorders,
     AcksAtCut,
     CommitsAtRestart,
+    /// A cancel silently ends the consumers of other connections that are alike in this way.
+    CancelsAlso(fn(&Consumer, &Consumer) -> bool),
+    /// A cancel ends the other connections' consumers of its queue, and they are told so.
+    CancelsAloud,
+    /// A consumer gets nothing more after its latest delivery is settled in this way.
+    StarvesAfter(fn(&Method<'_>) -> Option<u64>),
+}
+
+#[derive(Clone)]
+struct Consumer {
+    channel: u16,
+    tag: ShortStr<'static>,
+    queue: ShortStr<'static>,
+    latest_delivery: Option<u64>,
+}
+
+impl Consumer {
+    fn write_cancel(&self, output: &mut Vec<u8>) {
+        let cancel = basic::Cancel {
+            consumer_tag: self.tag.clone(),
+            no_wait: true,
+            ..Default::default()
+        };
+        frame::encode_method(self.channel, &cancel, output).unwrap();
+    }
 }
 
 macro_rules! set {
@@ -101,6 +126,13 @@ const RESTARTS: &[Feature] = &[
     Feature::DurableQueues,
     Feature::Transactions,
 ];
+const CONSUMERS: &[Feature] = &[
+    Feature::EachConsumer,
+    Feature::Connections,
+    Feature::Prefetch,
+    Feature::Reject,
+];
+const CANCELS_BY_QUEUE: Bug = Bug::CancelsAlso(|one, other| one.queue == other.queue);
 const LOSES_PERSISTENCE: Bug = Bug::Stores(|properties| properties.delivery_mode = None);
 
 /// The bugs that need further features.
@@ -144,6 +176,33 @@ const FURTHER_BUGS: &[(Bug, &[Feature], &str)] = &[
         &[Feature::Transactions],
         "never answered tx.select",
     ),
+    (
+        CANCELS_BY_QUEUE,
+        CONSUMERS,
+        "since it began the client has ended",
+    ),
+    (
+        Bug::CancelsAlso(|one, other| (one.channel, &one.tag) == (other.channel, &other.tag)),
+        CONSUMERS,
+        "since it began the client has ended",
+    ),
+    (Bug::CancelsAloud, CONSUMERS, "whose queue was not deleted"),
+    (
+        Bug::StarvesAfter(|method| match method {
+            Method::BasicAck(ack) => Some(ack.delivery_tag),
+            _ => None,
+        }),
+        CONSUMERS,
+        "has room for it; the consumer is",
+    ),
+    (
+        Bug::StarvesAfter(|method| match method {
+            Method::BasicReject(reject) if reject.requeue => Some(reject.delivery_tag),
+            _ => None,
+        }),
+        CONSUMERS,
+        "has room for it; the consumer is",
+    ),
 ];
 
 /// A connection to the broker with its bug.
@@ -152,6 +211,11 @@ struct Tamperer {
     stream: DuplexStream,
     channels: BTreeSet<u16>,
     is_rolling_back: bool,
+    consumers: Vec<Consumer>,
+    /// Those that the client has just cancelled.
+    cancelled: Vec<Consumer>,
+    /// What the client gets before the broker's next frames.
+    unasked: Vec<u8>,
 }
 
 impl Tamperer {
@@ -172,6 +236,9 @@ impl Tamperer {
                 _ => {}
             }
             let mut frame = raw.decode(&Limits::UNLIMITED).unwrap();
+            if let Frame::Method { channel, method } = &frame {
+                self.follow_consumers(*channel, method, to_broker);
+            }
             match (self.bug, to_broker, &mut frame) {
                 (Bug::Misreads(change), true, Frame::Method { method, .. })
                 | (Bug::Misstates(change), false, Frame::Method { method, .. }) => change(method),
@@ -181,6 +248,14 @@ impl Tamperer {
                     continue;
                 }
                 (Bug::CommitsAtRollback, _, Frame::Method { method, .. }) => self.commit(method),
+                (Bug::StarvesAfter(settled), true, Frame::Method { channel, method }) => {
+                    for consumer in self.consumers.iter().filter(|it| it.channel == *channel) {
+                        if settled(method).is_some_and(|tag| consumer.latest_delivery == Some(tag))
+                        {
+                            consumer.write_cancel(&mut output);
+                        }
+                    }
+                }
                 (Bug::ChangesBodies, false, Frame::Body { payload, .. }) => *payload = &ones,
                 (Bug::ReversesBodies, false, Frame::Body { payload, .. }) => {
                     reversed.reverse();
@@ -202,6 +277,49 @@ impl Tamperer {
         assert!(to_broker || input.is_empty());
         output.extend(input);
         output
+    }
+
+    fn follow_consumers(&mut self, channel: u16, method: &Method<'_>, to_broker: bool) {
+        let mut own = self.consumers.iter_mut().filter(|it| it.channel == channel);
+        match method {
+            Method::BasicConsume(consume) => self.consumers.push(Consumer {
+                channel,
+                tag: consume.consumer_tag.clone().into_owned(),
+                queue: consume.queue.clone().into_owned(),
+                latest_delivery: None,
+            }),
+            Method::BasicConsumeOk(ok) => {
+                own.next_back().unwrap().tag = ok.consumer_tag.clone().into_owned();
+            }
+            Method::BasicDeliver(deliver) => {
+                if let Some(consumer) = own.find(|it| it.tag == deliver.consumer_tag) {
+                    consumer.latest_delivery = Some(deliver.delivery_tag);
+                }
+            }
+            Method::BasicCancel(cancel) => {
+                let is_named =
+                    |it: &mut Consumer| it.channel == channel && it.tag == cancel.consumer_tag;
+                let ended = self.consumers.extract_if(.., is_named);
+                self.cancelled.extend(ended.filter(|_| to_broker));
+            }
+            Method::ChannelClose(_) => self.consumers.retain(|it| it.channel != channel),
+            _ => {}
+        }
+    }
+
+    async fn suffer_from(&mut self, cancelled: &Consumer) {
+        let mut bytes = Vec::new();
+        for consumer in &self.consumers {
+            match self.bug {
+                Bug::CancelsAlso(are_alike) if are_alike(cancelled, consumer) => {}
+                Bug::CancelsAloud if cancelled.queue == consumer.queue => {
+                    consumer.write_cancel(&mut self.unasked);
+                }
+                _ => continue,
+            }
+            consumer.write_cancel(&mut bytes);
+        }
+        let _ = self.stream.write_all(&bytes).await;
     }
 
     async fn send_on_each_channel(&mut self, method: impl amqp_codec::MethodFields) {
@@ -238,7 +356,7 @@ async fn play(bug: Bug, choices: &[u8], features: &[Feature]) -> Workload {
             act(action, bug, &broker, &mut open).await;
         }
         for (connection, tamperer) in &mut open {
-            let mut answer = Vec::new();
+            let mut answer = std::mem::take(&mut tamperer.unasked);
             let reading = tamperer.stream.read_to_end(&mut answer);
             let _ = tokio::time::timeout(Duration::from_millis(10), reading).await;
             is_silent &= answer.is_empty();
@@ -266,6 +384,9 @@ async fn act(
                 stream,
                 channels: BTreeSet::new(),
                 is_rolling_back: false,
+                consumers: Vec::new(),
+                cancelled: Vec::new(),
+                unasked: Vec::new(),
             };
             open.insert(connection, tamperer);
         }
@@ -273,6 +394,11 @@ async fn act(
             let tamperer = open.get_mut(&connection).unwrap();
             let bytes = tamperer.pass(&bytes, true);
             let _ = tamperer.stream.write_all(&bytes).await;
+            for cancelled in std::mem::take(&mut tamperer.cancelled) {
+                for (_, other) in open.iter_mut().filter(|(other, _)| **other != connection) {
+                    other.suffer_from(&cancelled).await;
+                }
+            }
         }
         Action::Disconnect(connection) => {
             let mut tamperer = open.remove(&connection).unwrap();

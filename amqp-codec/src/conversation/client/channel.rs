@@ -2,6 +2,7 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use core::fmt;
 
 use super::routes::Name;
 use crate::basic;
@@ -16,11 +17,31 @@ pub(super) enum Mode {
     Transaction,
 }
 
+/// A tag names a consumer only within its channel.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct ConsumerId {
+    pub(super) on: ChannelId,
+    pub(super) tag: Name,
+}
+
+impl fmt::Display for ConsumerId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ChannelId { connection, number } = self.on;
+        write!(
+            f,
+            "{:?} on channel {number} of connection {connection}",
+            self.tag
+        )
+    }
+}
+
 pub(super) struct Consumer {
     pub(super) queue: Name,
     no_ack: bool,
     /// How many limits the channel had set when the consumer began.
     limits_before: usize,
+    /// The consumers that the client has ended since this one began.
+    pub(super) outlived: Vec<ConsumerId>,
 }
 
 #[derive(Default)]
@@ -47,8 +68,16 @@ impl Channel {
             queue: consume.queue.clone(),
             no_ack: consume.no_ack,
             limits_before: self.limits.len(),
+            outlived: Vec::new(),
         };
         self.consumers.insert(tag, consumer);
+    }
+
+    pub(super) fn consumers(&self) -> impl Iterator<Item = (ConsumerId, &Consumer)> {
+        self.consumers.iter().map(|(tag, consumer)| {
+            let (on, tag) = (self.id, tag.clone());
+            (ConsumerId { on, tag }, consumer)
+        })
     }
 
     /// The queue of each consumer.
@@ -69,12 +98,16 @@ impl Channel {
             .collect()
     }
 
-    /// The queue of each consumer that can take a delivery under the narrowest reading of basic.qos.
-    pub(super) fn queues_with_room(&self, network: &Network, is_per_consumer: bool) -> Vec<&Name> {
-        let has_room = |(tag, consumer): &(&Name, &Consumer)| {
+    /// Each consumer that can take a delivery under the narrowest reading of basic.qos.
+    pub(super) fn consumers_with_room(
+        &self,
+        network: &Network,
+        is_per_consumer: bool,
+    ) -> Vec<(ConsumerId, &Consumer)> {
+        let has_room = |(ConsumerId { tag, .. }, consumer): &(ConsumerId, &Consumer)| {
             let held: usize = network
                 .deliveries(self.id)
-                .filter(|delivery| !is_per_consumer || delivery.consumer.as_ref() == Some(*tag))
+                .filter(|delivery| !is_per_consumer || delivery.consumer.as_ref() == Some(tag))
                 .count();
             let mut limits = self
                 .limits
@@ -82,10 +115,6 @@ impl Channel {
                 .skip(consumer.limits_before.saturating_sub(1));
             consumer.no_ack || limits.all(|limit| *limit == 0 || held < usize::from(*limit))
         };
-        self.consumers
-            .iter()
-            .filter(has_room)
-            .map(|(_, consumer)| &consumer.queue)
-            .collect()
+        self.consumers().filter(has_room).collect()
     }
 }

@@ -1,5 +1,7 @@
 //! What the client waits for, and how it reads its queues at the end.
 
+use alloc::string::String;
+
 use super::channel::Mode;
 use super::mistake::Mistake;
 use super::routes::Name;
@@ -45,11 +47,17 @@ impl Client {
         let is_per_consumer: bool = self.may_use("per_consumer_qos");
         self.channels
             .values()
-            .flat_map(|channel| channel.queues_with_room(network, is_per_consumer))
-            .filter(|queue| self.topology.queues.contains(*queue))
-            .find_map(|queue| {
-                let (id, occasion) = self.queues.ready(queue)?;
-                Some(Mistake::NotDelivered(id, queue.clone(), occasion))
+            .flat_map(|channel| channel.consumers_with_room(network, is_per_consumer))
+            .filter(|(_, consumer)| self.topology.queues.contains(&consumer.queue))
+            .find_map(|(starved, consumer)| {
+                let (id, occasion) = self.queues.ready(&consumer.queue)?;
+                let story: String = self.story(&starved, consumer);
+                Some(Mistake::NotDelivered(
+                    id,
+                    consumer.queue.clone(),
+                    occasion,
+                    story,
+                ))
             })
     }
 

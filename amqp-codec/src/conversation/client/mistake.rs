@@ -25,9 +25,11 @@ pub(in crate::conversation) enum Mistake {
     #[error("the broker lost a message{2}: {0:?} is not in the queue {1:?}")]
     Lost(Name, Name, Occasion),
     #[error(
-        "the broker lost or held back a message{2}: {0:?} never reached a consumer of {1:?} that has room for it"
+        "the broker lost or held back a message{2}: {0:?} never reached a consumer of {1:?} that has room for it{3}"
     )]
-    NotDelivered(Name, Name, Occasion),
+    NotDelivered(Name, Name, Occasion, String),
+    #[error("the broker cancelled a consumer whose queue was not deleted: the queue is {0:?}{1}")]
+    Cancelled(Name, String),
     #[error("the broker never confirmed a publish: {0:?}, number {1} on channel {2}")]
     NotConfirmed(Name, u64, u16),
     #[error("the broker never returned an unroutable mandatory message: {0:?}")]
@@ -87,6 +89,7 @@ impl Mistake {
             | Self::Endless(_) => Harm::Surplus,
             Self::Overtaken(..) => Harm::Reordered,
             Self::NotConfirmed(..)
+            | Self::Cancelled(..)
             | Self::UnexpectedReturn(_)
             | Self::ReturnedThoughRouted(_)
             | Self::NotMarkedRedelivered(..)

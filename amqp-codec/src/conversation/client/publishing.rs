@@ -43,6 +43,17 @@ impl Client {
         }
     }
 
+    /// Publishes one message straight to the queue.
+    pub(super) fn publish_to(&mut self, on: ChannelId, queue: &Name, network: &mut Network) {
+        let publish = basic::Publish {
+            routing_key: queue.clone(),
+            ..Default::default()
+        };
+        if let Some(message) = self.message(on, publish, network) {
+            message.send(on.number, network.wire(on.connection), &mut self.choices);
+        }
+    }
+
     /// Builds a backlog. A long one uses up the step's choices, and so ends with plain messages.
     pub(super) fn publish_many(&mut self, on: ChannelId, queue: &Name, network: &mut Network) {
         let count: usize = match self.choices.one_in(32) {

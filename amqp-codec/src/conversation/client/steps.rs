@@ -2,7 +2,8 @@
 
 use alloc::vec::Vec;
 
-use super::channel::{Channel, Mode};
+use super::channel::{Channel, ConsumerId, Mode};
+use super::routes::Name;
 use super::{Client, Phase};
 use crate::conversation::feature::Feature;
 use crate::conversation::network::{ChannelId, Network};
@@ -17,13 +18,16 @@ impl Client {
         let Some(queue) = self.any_queue(on) else {
             return self.declare_queue(on);
         };
+        if self.sometimes(Feature::EachConsumer, 16) {
+            return self.change_consumers(on, queue);
+        }
         match self.choices.below(48) {
             0..=8 => self.publish(on, &queue, network),
             9 if self.sometimes(Feature::Order, 2) => self.publish_many(on, &queue, network),
             9 | 10 => (0..4).for_each(|_| self.publish(on, &queue, network)),
             11..=14 => self.get(on, queue, network),
             15..=23 => self.settle(on, queue, network),
-            24..=26 => self.consume(on, queue),
+            24..=26 => self.consume(on, queue, None),
             27 | 28 => self.cancel(on),
             29..=32 => self.end_work(on, network),
             33 | 34 => {
@@ -81,7 +85,7 @@ impl Client {
         }
     }
 
-    fn any_mode(&mut self) -> Mode {
+    pub(super) fn any_mode(&mut self) -> Mode {
         match self
             .choices
             .of([Mode::Plain, Mode::Confirms, Mode::Transaction])
@@ -121,8 +125,8 @@ impl Client {
     pub(super) fn leave(&mut self, on: ChannelId) {
         self.queues.close(on);
         let channel: Channel = self.channels.remove(&on).unwrap_or_default();
-        for queue in channel.queues() {
-            self.queues.order.end_consumer(queue);
+        for (id, consumer) in channel.consumers() {
+            self.end_consumer(&id, &consumer.queue);
         }
         for queue in channel.drained {
             self.queues.doubt(&queue);
@@ -149,13 +153,7 @@ impl Client {
         no_ack: bool,
         network: &mut Network,
     ) {
-        let publish = basic::Publish {
-            routing_key: queue.clone(),
-            ..Default::default()
-        };
-        if let Some(message) = self.message(on, publish, network) {
-            message.send(on.number, network.wire(on.connection), &mut self.choices);
-        }
+        self.publish_to(on, &queue, network);
         if self.mode(on) == Mode::Transaction {
             self.commit_transaction(on, network);
         }
@@ -232,7 +230,8 @@ impl Client {
         }
     }
 
-    fn consume(&mut self, on: ChannelId, queue: ShortStr<'static>) {
+    /// Without a `tag`, the consumer gets a new one from the client or from the broker.
+    pub(super) fn consume(&mut self, on: ChannelId, queue: Name, tag: Option<Name>) {
         if !self.choices.one_in(3) {
             self.limit(on);
         }
@@ -241,8 +240,8 @@ impl Client {
             no_ack: self.choices.one_in(6) && on.connection == self.main,
             ..Default::default()
         };
-        if self.choices.one_in(2) {
-            consume.consumer_tag = self.new_name();
+        if tag.is_some() || self.choices.one_in(2) {
+            consume.consumer_tag = tag.unwrap_or_else(|| self.new_name());
             consume.no_wait = self.sometimes(Feature::NoWait, 3);
             if let Some(channel) = self.channels.get_mut(&on) {
                 channel.add_consumer(consume.consumer_tag.clone(), &consume);
@@ -252,14 +251,21 @@ impl Client {
     }
 
     fn cancel(&mut self, on: ChannelId) {
-        let channel = self.channels.get_mut(&on);
-        if let Some((consumer_tag, consumer)) = channel.and_then(|it| it.consumers.pop_first()) {
-            self.queues.order.end_consumer(&consumer.queue);
+        let channel: Option<&Channel> = self.channels.get(&on);
+        if let Some((first, _)) = channel.and_then(|channel| channel.consumers().next()) {
+            self.cancel_consumer(first);
+        }
+    }
+
+    pub(super) fn cancel_consumer(&mut self, id: ConsumerId) {
+        let channel: Option<&mut Channel> = self.channels.get_mut(&id.on);
+        if let Some(consumer) = channel.and_then(|channel| channel.consumers.remove(&id.tag)) {
+            self.end_consumer(&id, &consumer.queue);
             let no_wait = self.sometimes(Feature::NoWait, 4);
             self.send(
-                on,
+                id.on,
                 basic::Cancel {
-                    consumer_tag,
+                    consumer_tag: id.tag,
                     no_wait,
                     ..Default::default()
                 },

@@ -25,7 +25,7 @@ impl Client {
         self.choices.pick(usable).cloned()
     }
 
-    fn is_locked(&self, queue: &Name, on: ChannelId) -> bool {
+    pub(super) fn is_locked(&self, queue: &Name, on: ChannelId) -> bool {
         on.connection != self.main && self.topology.exclusive.contains(queue)
     }
 
