@@ -132,7 +132,6 @@ const CONSUMERS: &[Feature] = &[
     Feature::Prefetch,
     Feature::Reject,
 ];
-const CANCELS_BY_QUEUE: Bug = Bug::CancelsAlso(|one, other| one.queue == other.queue);
 const LOSES_PERSISTENCE: Bug = Bug::Stores(|properties| properties.delivery_mode = None);
 
 /// The bugs that need further features.
@@ -158,7 +157,11 @@ const FURTHER_BUGS: &[(Bug, &[Feature], &str)] = &[
         WHOLE,
         "changed the routing key",
     ),
-    (Bug::Reorders, &[Feature::Order], "changed the order"),
+    (
+        Bug::Reorders,
+        &[Feature::Order, Feature::DirectExchanges],
+        "changed the order",
+    ),
     (
         Bug::AcksAtCut,
         CUTS,
@@ -177,7 +180,7 @@ const FURTHER_BUGS: &[(Bug, &[Feature], &str)] = &[
         "never answered tx.select",
     ),
     (
-        CANCELS_BY_QUEUE,
+        Bug::CancelsAlso(|one, other| one.queue == other.queue),
         CONSUMERS,
         "since it began the client has ended",
     ),
@@ -425,7 +428,6 @@ async fn act(
 
 #[tokio::test(start_paused = true)]
 async fn each_is_found() {
-    converse(Bug::Misreads(|_| {}), &seed(0)).await.unwrap();
     let basic = BUGS
         .iter()
         .map(|(bug, words)| (*bug, Feature::BASIC, *words));
@@ -464,6 +466,11 @@ async fn a_broker_may_add_to_a_message() {
 #[tokio::test(start_paused = true)]
 async fn what_is_not_chosen_is_neither_used_nor_demanded() {
     converse(LOSES_PERSISTENCE, &seed(0)).await.unwrap();
+    let others = [Feature::Connections, Feature::Prefetch, Feature::Reject];
+    let workload = play(Bug::CancelsAloud, &seed(9), &others).await;
+    workload.verdict().unwrap();
+    let is_cancel = |line: &str| line.starts_with("server") && line.contains("basic.cancel ");
+    assert!(workload.transcript().lines().any(is_cancel));
     let workload = play(Bug::Reorders, &seed(0), &[Feature::DurableQueues]).await;
     workload.verdict().unwrap();
     let transcript = workload.transcript();

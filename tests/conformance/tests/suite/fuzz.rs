@@ -103,7 +103,7 @@ async fn a_refused_feature_is_left_out_unless_it_is_required() {
     for (code, option, expected, words) in [
         (
             540,
-            "--require=order",
+            "--require=order,each-consumer",
             0,
             "left out transactions: the broker refuses it with 540",
         ),
