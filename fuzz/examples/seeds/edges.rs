@@ -15,6 +15,8 @@ pub(super) struct Reading {
     /// Each read has one byte more than its number. 255 reads all.
     reads: [u8; 4],
     body_max: u16,
+    /// Whether a server reads the stream, even if it has no protocol header.
+    is_from_client: bool,
 }
 
 impl Default for Reading {
@@ -22,6 +24,7 @@ impl Default for Reading {
         Reading {
             reads: [0, 7, 30, 254],
             body_max: u16::MAX,
+            is_from_client: false,
         }
     }
 }
@@ -29,10 +32,12 @@ impl Default for Reading {
 const AT_ONCE: Reading = Reading {
     reads: [255; 4],
     body_max: u16::MAX,
+    is_from_client: false,
 };
 
 pub(super) fn stream(name: &str, bytes: &[u8], reading: Reading) -> Done {
-    let is_from_client: u8 = ProtocolHeader::parse(bytes).is_some().into();
+    let is_from_client: u8 =
+        (reading.is_from_client || ProtocolHeader::parse(bytes).is_some()).into();
     let (max_frames, depth, entries): (u8, u8, u8) = (1, 64, 255);
     let sizes: [u16; 4] = [12_000, 16_000, 0, reading.body_max];
     let parts: [&[u8]; 4] = [
@@ -48,6 +53,7 @@ pub(super) fn stream(name: &str, bytes: &[u8], reading: Reading) -> Done {
 pub(super) fn all() -> Done {
     messages()?;
     faults()?;
+    bursts()?;
     // The checker keeps six levels inline, `Debug` shows 16, and the default limit and serde allow 64.
     for levels in [6, 7, 8, 9, 12, 16, 17, 63, 64, 65] {
         table(&format!("depth-{levels}"), &deep(levels))?;
@@ -121,16 +127,40 @@ fn faults() -> Done {
     .encode(&mut wire)?;
     Frame::Heartbeat.encode(&mut wire)?;
     ProtocolHeader::AMQP_0_9_1.encode(&mut wire);
+    stream(
+        "late-header",
+        &wire,
+        Reading {
+            is_from_client: true,
+            ..AT_ONCE
+        },
+    )?;
     stream("invalid-frames", &wire, AT_ONCE)
 }
 
-/// Tables and arrays inside each other in an irregular order. Each has an item after the inner one.
+/// A broker acks and nacks six publishes in each possible way, before it sends any of these answers.
+fn bursts() -> Done {
+    // The theme of confirms, and a server without low limits.
+    let setup: [u8; 10] = [0, 3, 7, 0, 0, 0, 0, 0, 0, 0];
+    for part in 0..8 {
+        // The step `Burst`, the publishes that it answers, and those that it acks.
+        let steps: Vec<[u8; 3]> = (0..8).map(|acks| [8, 0b11_1111, part * 8 + acks]).collect();
+        seed(
+            "server",
+            &format!("model-bursts-{part}"),
+            &[b"<model>", &setup, &steps.concat()],
+        )?;
+    }
+    Ok(())
+}
+
+/// Tables and arrays inside each other in an irregular order. Each has items around the inner one.
 fn deep(levels: u8) -> Table<'static> {
     let mut value: Value<'static> = Value::Void;
     for level in 1..levels {
         value = match level % 3 {
-            0 => Array::from([value, level.into()]).into(),
-            _ => table! { "in" => value, "after" => level }.into(),
+            0 => Array::from([Array::EMPTY.into(), value, level.into()]).into(),
+            _ => table! { "before" => table! {}, "in" => value, "after" => level }.into(),
         };
     }
     table! { "in" => value, "after" => true }

@@ -139,6 +139,12 @@ fn payloads(streams: &[Named]) -> Done {
     for (number, payload) in headers.iter().enumerate() {
         let name = format!("header-{number}");
         seed("properties", &name, &[payload])?;
+        // With this body size, the target sets each property twice.
+        seed(
+            "properties",
+            &format!("{name}-twice"),
+            &[&payload[..4], &[255; 8], &payload[12..]],
+        )?;
         seed("differential", &name, &[&[1], payload])?;
     }
     tables.sort();

@@ -28,6 +28,8 @@ pub(super) enum Command {
     UseReservation,
     Confirm,
     ConfirmMany,
+    /// The client publishes as many messages as `ConfirmMany` answers, and that follows at once.
+    Burst,
     Return,
     Disturb,
 }
@@ -43,7 +45,7 @@ pub(super) const THEMES: [Theme; 5] = {
         (
             Some(Mode::Confirms),
             &[Publish; 7],
-            &[Confirm, Confirm, ConfirmMany, Return, Disturb],
+            &[Confirm, Burst, ConfirmMany, Return, Disturb],
         ),
         (
             Some(Mode::Plain),
@@ -185,6 +187,17 @@ impl Model {
                     if bit(which, index) {
                         self.confirm(publish, bit(flags, index));
                     }
+                }
+            }
+            (Command::Burst, ..) => {
+                self.open_if_needed(number, Some(Mode::Confirms), 0);
+                for _ in 0..6 {
+                    let publish: Method<'static> = self.method(number, Send::Publish, 0, 0);
+                    self.send(number, publish, 0);
+                }
+                self.run();
+                if !self.has_ended {
+                    self.command(number, Command::ConfirmMany, which, flags);
                 }
             }
             (Command::Return, _, Some(publish)) => self.give_back(publish),
