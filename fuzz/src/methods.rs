@@ -5,28 +5,19 @@ use crate::encoded;
 use crate::model::{self, CodeKind, Field, FieldSpec, MethodSpec};
 use crate::strings::{check_strings, quoted};
 
-/// Any payload of a method frame. It is read or refused as the specification says, also with a byte
-/// less or more, and at the limits that its table just meets.
+/// Any payload of a method frame. It is read or refused as the specification says, also with each flag
+/// alone, with a byte less or more, and at the limits that its table just meets.
 pub fn methods(data: &[u8]) {
     check_strings(data);
-    let limits: Limits = Limits::default();
-    let Some((method, expected)) = decode(data, &limits) else {
+    let Some(expected) = check_method(data) else {
         return;
     };
-    assert_eq!(encoded(|bytes| method.encode(bytes)), data);
-    assert_eq!(method.payload_len(), data.len());
-    assert_eq!(
-        encoded(|bytes| method.clone().into_owned().encode(bytes)),
-        data
-    );
-    check_id(method.id(), expected.spec);
-    assert_eq!(
-        method.no_wait(),
-        expected.field("no_wait") == Some(Field::Bit(true))
-    );
-    // The line names each field, so it also shows fields that have changed places.
-    assert_eq!(method.to_string(), log_line(&expected));
-
+    if let Some(at) = expected.flags_at {
+        for bit in 0..8 {
+            check_method(&[&data[..at], &[1 << bit], &data[at + 1..]].concat());
+        }
+    }
+    let limits: Limits = Limits::default();
     decode(&data[..data.len() - 1], &limits);
     decode(&[data, &[0]].concat(), &limits);
     for (spec, field) in &expected.fields {
@@ -41,6 +32,24 @@ pub fn methods(data: &[u8]) {
             Field::Bit(_) | Field::Number(_) | Field::Text(_) => {}
         }
     }
+}
+
+fn check_method(data: &[u8]) -> Option<model::Method<'_>> {
+    let (method, expected) = decode(data, &Limits::default())?;
+    assert_eq!(encoded(|bytes| method.encode(bytes)), data);
+    assert_eq!(method.payload_len(), data.len());
+    assert_eq!(
+        encoded(|bytes| method.clone().into_owned().encode(bytes)),
+        data
+    );
+    check_id(method.id(), expected.spec);
+    assert_eq!(
+        method.no_wait(),
+        expected.field("no_wait") == Some(Field::Bit(true))
+    );
+    // The line names each field, so it also shows fields that have changed places.
+    assert_eq!(method.to_string(), log_line(&expected));
+    Some(expected)
 }
 
 fn decode<'a>(payload: &'a [u8], limits: &Limits) -> Option<(Method<'a>, model::Method<'a>)> {

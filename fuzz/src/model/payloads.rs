@@ -27,6 +27,8 @@ pub(crate) struct Method<'a> {
     pub(crate) spec: &'static MethodSpec,
     pub(crate) fields: Vec<(&'static FieldSpec, Field<'a>)>,
     pub(crate) undefined_bits: u8,
+    /// The offset of the octet of flags.
+    pub(crate) flags_at: Option<usize>,
 }
 
 impl<'a> Method<'a> {
@@ -56,8 +58,10 @@ pub(crate) fn read_method<'a>(payload: &'a [u8], limits: &Limits) -> Read<Method
     let mut fields: Vec<(&FieldSpec, Field<'a>)> = Vec::new();
     // No method has more than one octet of flags. Each flag takes the lowest bit that is left.
     let mut flags: Option<(u8, u8)> = None;
+    let mut flags_at: Option<usize> = None;
     for field in spec.fields {
         if field.kind == Type::Bit {
+            flags_at.get_or_insert(reader.at);
             let (octet, bit) = match flags {
                 Some(flags) => flags,
                 None => (reader.number(1)? as u8, 1),
@@ -75,6 +79,7 @@ pub(crate) fn read_method<'a>(payload: &'a [u8], limits: &Limits) -> Read<Method
         spec,
         fields,
         undefined_bits: flags.map_or(0, |(octet, _)| octet),
+        flags_at,
     })
 }
 
