@@ -351,7 +351,7 @@ impl Client {
     /// Fails if the client is closed or does not connect in time, if the queue does not exist, or if it is a quorum
     /// queue with a single active consumer. Fails if the message is [too large](crate::error::MessageTooLarge); the
     /// next call then takes the message behind it. The large one stays unacked until the client
-    /// closes, or the broker's consumer timeout expires.
+    /// closes or loses its connection, or the broker's consumer timeout expires.
     ///
     /// A stream cannot be read in this way. If it is in the client's topology, the error is
     /// [`UsageError::NotForStreams`](crate::error::UsageError::NotForStreams). Otherwise RabbitMQ closes the connection

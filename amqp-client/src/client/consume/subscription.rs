@@ -50,8 +50,9 @@ use crate::error::{Error, OneLine};
 ///
 /// After messages have gone back [near their delivery
 /// limit](crate::guide::losses#messages-near-their-delivery-limit), the next consumer starts with
-/// a prefetch of 1. Your own limit returns with the first message that is not a redelivery. A new
-/// process does not know of the last one's faults, so it can only report a loss.
+/// a prefetch of 1, unless it is exclusive and its queue may be auto-delete. That limit doubles
+/// whenever your program could take more, and your own returns with the first message that is not
+/// a redelivery. A new process does not know of the last one's faults, so it can only report a loss.
 ///
 /// # Without a prefetch limit
 /// If a subscription with acks [stalls its

@@ -23,8 +23,8 @@ use crate::when::when;
 ///
 /// By default, messages are published as mandatory. They are persistent unless they are marked as
 /// [transient](crate::Message::transient). A direct reply is never mandatory, because RabbitMQ
-/// before 4.2 returns it even if it arrives. Nor is a message with a positive `x-delay`, if the
-/// topology declares its exchange as `x-delayed-message`.
+/// before 4.2 returns it even if it arrives. Nor is a message with an `x-delay` from 1 to
+/// `u32::MAX`, if the topology declares its exchange as `x-delayed-message`.
 ///
 /// # Many messages
 /// To publish many messages, map a stream of messages to a stream of outcomes. With a limit on the messages in flight,
