@@ -14,5 +14,7 @@ pub(crate) use frames::{check_payload, read_frame, reply_code, write_frame, writ
 pub(crate) use generated::{PROPERTIES, REPLY_CODES};
 pub(crate) use payloads::{BASIC, FIXED_FIELDS, Field, Header, Method, write_header};
 pub(crate) use payloads::{read_header, read_method, read_properties};
-pub(crate) use spec::{CodeKind, FieldSpec, MethodSpec, Type};
+#[cfg(feature = "differential")]
+pub(crate) use spec::Type;
+pub(crate) use spec::{CodeKind, FieldSpec, MethodSpec};
 pub(crate) use tables::{Entries, Plain, read_table, split_entries, tight_limits, write_table};
