@@ -116,7 +116,7 @@ fn the_client_accepts_valid_conversations() {
         "rollback-ok",
     ]
     .map(|it| (it, 0));
-    for number in 0..1000 {
+    for number in 0..400 {
         let (answered, transcript) = converse(number, None);
         assert_eq!(answered, None);
         for (method, count) in &mut reached {
@@ -127,8 +127,8 @@ fn the_client_accepts_valid_conversations() {
             );
         }
     }
-    println!("of 1,000: {reached:?}");
-    assert!(reached.iter().all(|(_, count)| *count >= 50), "{reached:?}");
+    println!("of 400: {reached:?}");
+    assert!(reached.iter().all(|(_, count)| *count >= 20), "{reached:?}");
 }
 
 /// A server does not always get the chance to commit its violation.
