@@ -112,7 +112,11 @@ impl Channel {
                 self.consumers
                     .cancel(wire, Side::Server, self.consumers.pick(which), true);
             }
-            Step::Churn(count) if self.closed_by.is_none() => self.consumers.churn(wire, count),
+            // The observer could forget a consumer whose consume-ok is still due, and would then
+            // take that reply for the one that names another consumer.
+            Step::Churn(count) if self.closed_by.is_none() && self.owed.is_empty() => {
+                self.consumers.churn(wire, count);
+            }
             _ => {}
         }
     }
