@@ -91,6 +91,10 @@ pub const TARGETS: &[Target] = &[
     ("certificates", certificates),
 ];
 
+fn bit(byte: u8, index: u8) -> bool {
+    byte >> index & 1 == 1
+}
+
 /// What `encode` writes.
 fn encoded<E: std::fmt::Debug>(encode: impl FnOnce(&mut Vec<u8>) -> Result<(), E>) -> Vec<u8> {
     let mut bytes = Vec::new();

@@ -23,7 +23,7 @@ pub fn methods(data: &[u8]) {
     for (spec, field) in &expected.fields {
         match *field {
             Field::Table(content) => {
-                for limits in model::tight_limits(content) {
+                for limits in model::limits_to_try(content) {
                     decode(data, &limits);
                 }
             }

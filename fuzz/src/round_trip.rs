@@ -106,6 +106,9 @@ fn check_value(value: &Value<'_>) {
     );
     let decoded = Table::decode(bytes, &Limits::default()).expect("one more level than eight");
     assert_eq!(entries_of(&decoded), entries);
+    let found = decoded.get("key").expect("the only entry");
+    assert_eq!(plain(&found), plain(value));
+    assert_eq!(Table::from([(short!("key"), found)]).as_bytes(), bytes);
 }
 
 /// A message in frames: none is too large, and together they are the message.

@@ -8,9 +8,9 @@ use arbitrary::Unstructured;
 use bytes::Bytes;
 
 use crate::encoded;
-use crate::model::{self, BASIC};
+use crate::model::{self, BASIC, SMALL_BODY};
 use kept::Kept;
-use steps::{Offset, SMALL_BODY, Source, Step};
+use steps::{Offset, Source, Step};
 
 /// A larger body is announced, but not sent.
 const LARGEST_SENT: u64 = 1 << 17;

@@ -4,8 +4,7 @@ use amqp_codec::basic::Properties;
 use amqp_codec::{ContentHeader, Limits};
 use arbitrary::Arbitrary;
 
-/// A larger body gets an allocation of its own.
-pub(super) const SMALL_BODY: u64 = 8192;
+use crate::model::SMALL_BODY;
 
 /// A frame on one of a few channels.
 #[derive(Debug, Arbitrary)]

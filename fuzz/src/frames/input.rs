@@ -9,9 +9,6 @@ use super::stream::{Start, Stream};
 use crate::encoded;
 use crate::model::{self, BODY, Field, HEADER, HEARTBEAT, METHOD};
 
-/// The largest body that is handed out together with its method and header.
-const SMALL_BODY: usize = 8192;
-
 /// An `InputFrame` that owns its bytes.
 #[derive(Debug, PartialEq)]
 enum Item {
@@ -216,7 +213,7 @@ impl<'a> Model<'a> {
             && (header.kind, header.channel) == (HEADER, method.channel)
             && (body.kind, body.channel) == (BODY, method.channel)
             && (announced.class, announced.body_size) == (model::BASIC, body.payload.len() as u64)
-            && (1..=limits.body_max.min(SMALL_BODY as u64)).contains(&announced.body_size);
+            && (1..=limits.body_max.min(model::SMALL_BODY)).contains(&announced.body_size);
         is_small_message.then(|| {
             self.at += header_len + body_len;
             let properties: &[u8] = &header.payload[model::FIXED_FIELDS..];

@@ -12,6 +12,9 @@ pub(crate) const BASIC: u16 = 60;
 /// The bytes of a content header before its properties: class, weight and body size.
 pub(crate) const FIXED_FIELDS: usize = 12;
 
+/// The largest body that the codec keeps together with its method and header.
+pub(crate) const SMALL_BODY: u64 = 8192;
+
 /// The value of a method's field, or of a property.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Field<'a> {

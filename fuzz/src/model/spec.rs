@@ -1,4 +1,12 @@
-//! The types of the data in `generated`.
+//! The types of the data in `generated`, and the modes of a channel.
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Mode {
+    #[default]
+    Plain,
+    Confirms,
+    Transactions,
+}
 
 #[derive(Debug)]
 pub(crate) struct MethodSpec {

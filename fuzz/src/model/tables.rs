@@ -76,15 +76,16 @@ impl Plain {
     }
 }
 
-/// The lowest limits that accept the table, and each of the two lowered by one. No limits if the
-/// table is malformed.
-pub(crate) fn tight_limits(content: &[u8]) -> Vec<Limits> {
+/// The default limits. For a well-formed table also the lowest limits that accept it, and each of
+/// those two lowered by one.
+pub(crate) fn limits_to_try(content: &[u8]) -> Vec<Limits> {
     let Ok(table) = read_table(content, &Limits::UNLIMITED).map(Plain::Table) else {
-        return Vec::new();
+        return vec![Limits::default()];
     };
     let (depth, count): (u16, u32) = (table.depth(), table.count());
     let exact: Limits = Limits::default().table_depth(depth).table_entries(count);
     vec![
+        Limits::default(),
         exact,
         exact.table_depth(depth.saturating_sub(1)),
         exact.table_entries(count.saturating_sub(1)),

@@ -10,14 +10,7 @@ use super::deliveries::{OpenDelivery, Source};
 use super::publishes::OpenPublish;
 use super::steps::{Reply, Request, Step};
 use super::wire::{Seen, Wire, name};
-
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Mode {
-    #[default]
-    Plain,
-    Confirms,
-    Transactions,
-}
+use crate::model::Mode;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Past {

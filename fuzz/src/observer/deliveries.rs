@@ -4,8 +4,8 @@ use amqp_codec::observer::{DeliveryState, Message, Rule, Side};
 use amqp_codec::{ContentHeader, basic, table};
 
 use super::channel::{Channel, Past};
-use super::steps::bit;
 use super::wire::{Delivery, Letter, Name, Seen, Wire, name};
+use crate::bit;
 
 pub(super) const DIRECT_REPLY_TO: &str = "amq.rabbitmq.reply-to";
 

@@ -3,10 +3,12 @@
 use amqp_codec::observer::{Observer, PublishState, Rule, Side};
 use amqp_codec::{Method, MethodId, basic, channel, confirm, connection, tx};
 
-use super::channel::{Channel, Mode, Owed};
+use super::channel::{Channel, Owed};
 use super::connection::{Connection, other};
-use super::steps::{bit, side};
+use super::steps::side;
 use super::wire::{Letter, Seen, Wire};
+use crate::bit;
+use crate::model::Mode;
 
 impl Connection {
     pub(super) fn finish(mut self, ending: u8, which: u8, flags: u8) {

@@ -3,8 +3,9 @@
 use amqp_codec::observer::{Message, Observer, PublishState, Rule, Side};
 use amqp_codec::{ReplyCode, basic};
 
-use super::channel::{Channel, Mode, Past, Unanswered};
+use super::channel::{Channel, Past, Unanswered};
 use super::wire::{Letter, Publish, Seen, Wire};
+use crate::model::Mode;
 
 pub(super) struct OpenPublish {
     pub(super) publish: Publish,

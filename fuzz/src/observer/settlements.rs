@@ -3,10 +3,11 @@
 use amqp_codec::observer::{DeliveryState, Observer, Rule, Side};
 use amqp_codec::{Method, basic};
 
-use super::channel::{Channel, Mode, Unanswered};
+use super::channel::{Channel, Unanswered};
 use super::deliveries::OpenDelivery;
-use super::steps::bit;
 use super::wire::{Delivery, Seen, Wire};
+use crate::bit;
+use crate::model::Mode;
 
 impl OpenDelivery {
     /// What is unknown stays unknown.

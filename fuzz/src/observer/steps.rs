@@ -2,8 +2,9 @@
 
 use amqp_codec::observer::{DeliveryState, Side};
 
-use super::channel::Mode;
 use super::wire::Letter;
+use crate::bit;
+use crate::model::Mode;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Step {
@@ -76,10 +77,6 @@ pub(super) enum Reply {
     Later,
     /// With `no_wait`, if the method has it. Otherwise like `Later`.
     Unwanted,
-}
-
-pub(super) fn bit(byte: u8, index: u8) -> bool {
-    byte >> index & 1 == 1
 }
 
 pub(super) fn side(is_server: bool) -> Side {

@@ -59,7 +59,7 @@ fn check_headers(raw: RawProperties<'_>, content: &[u8]) {
             assert_eq!(found(&Limits::default()), None);
             continue;
         };
-        for limits in [vec![Limits::default()], model::tight_limits(entry)].concat() {
+        for limits in model::limits_to_try(entry) {
             // A limit of zero refuses any table, but a header is read without its table.
             if limits.table_depth > 0 && limits.table_entries > 0 {
                 let alone = model::read_table(entry, &limits).ok();

@@ -36,7 +36,7 @@ pub fn properties(data: &[u8]) {
     assert_eq!(properties.encoded_len(), list.len());
     assert_eq!(properties.is_empty(), list == [0, 0]);
     if let Some(raw) = &properties.headers {
-        for limits in [vec![Limits::default()], model::tight_limits(raw.as_bytes())].concat() {
+        for limits in model::limits_to_try(raw.as_bytes()) {
             agree(
                 properties.headers(&limits),
                 model::read_table(raw.as_bytes(), &limits),

@@ -20,7 +20,7 @@ pub fn tables(data: &[u8]) {
     let raw: RawTable<'_> = RawTable::from_bytes(content);
     assert!(!format!("{raw:?}").contains(char::is_control));
     let decode = |limits: &Limits| agree(raw.decode(limits), model::read_table(content, limits));
-    for limits in model::tight_limits(content) {
+    for limits in model::limits_to_try(content) {
         decode(&limits);
     }
     if let Some((table, entries)) = decode(&chosen) {

@@ -1,5 +1,6 @@
 //! What `Outgoing` must hold. The batch is plain bytes, and sizes are added up on demand.
 
+use crate::model::{BODY, write_frame};
 use std::collections::VecDeque;
 
 /// The channels in use. Elsewhere, a channel is an index into this list.
@@ -179,11 +180,8 @@ impl Model {
 
 impl Contents {
     fn body_frame(&mut self, channel: usize, payload: &'static [u8]) {
-        self.bytes.push(3);
-        self.bytes.extend(NUMBERS[channel].to_be_bytes());
-        self.bytes.extend((payload.len() as u32).to_be_bytes());
-        self.bytes.extend_from_slice(payload);
-        self.bytes.push(0xce);
+        let frame: Vec<u8> = write_frame(BODY, NUMBERS[channel], payload);
+        self.bytes.extend(frame);
         if payload.len() >= LARGE_BODY {
             self.large_bodies.push(payload);
         }

@@ -4,8 +4,9 @@ use amqp_codec::server::{Outcome, Quirk};
 use amqp_codec::{Method, MethodId, basic, channel};
 
 use super::methods::Handled;
-use super::model::{Channel, Consumer, Mode, Model};
+use super::model::{Channel, Consumer, Model};
 use super::seen::{Seen, Settled};
+use crate::model::Mode;
 
 impl Model {
     /// The indices of the channel's consumers that have not ended.

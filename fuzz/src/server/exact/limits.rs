@@ -9,8 +9,8 @@ use amqp_codec::{
     ContentHeader, Frame, Method, ReplyCode, basic, channel, connection, frame, queue, short,
 };
 
-use super::bit;
 use super::wire::{FRAME_MAX, Wire};
+use crate::bit;
 use crate::server::message;
 
 /// The payload of a header without properties.

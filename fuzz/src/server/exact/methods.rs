@@ -3,9 +3,10 @@
 use amqp_codec::server::{ChannelEnded, Feature, Outcome, Quirk};
 use amqp_codec::{Method, MethodId, ShortStr, basic, channel, confirm, connection, tx};
 
-use super::model::{Channel, Mode, Model, Publish};
+use super::model::{Channel, Model, Publish};
 use super::reading::{Sent, cost};
 use super::seen::{Published, Seen};
+use crate::model::Mode;
 
 /// The error is a reply code.
 pub(super) type Handled = Result<(), u16>;

@@ -42,7 +42,3 @@ pub(super) fn session(data: &[u8]) {
     }
     model.finish(data.len().is_multiple_of(2));
 }
-
-fn bit(byte: u8, index: u8) -> bool {
-    byte >> index & 1 == 1
-}

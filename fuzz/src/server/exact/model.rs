@@ -9,6 +9,7 @@ use super::reading::Sent;
 use super::seen::{Heard, Published, Seen, Translator, by_server, sorted_events, sorted_frames};
 use super::setup::Setup;
 use super::wire::{FRAME_MAX, Wire};
+use crate::model::Mode;
 
 pub(super) struct Model {
     pub(super) setup: Setup,
@@ -32,14 +33,6 @@ pub(super) struct Model {
     pub(super) has_ended: bool,
     pub(super) expected_events: Vec<Seen>,
     pub(super) expected_frames: Vec<(u16, Heard)>,
-}
-
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Mode {
-    #[default]
-    Plain,
-    Confirms,
-    Transactions,
 }
 
 #[derive(Default)]

@@ -2,9 +2,9 @@
 
 use amqp_codec::{Method, ShortStr, basic, channel, confirm, exchange, queue, short, tx};
 
-use super::bit;
 use super::model::{Channel, Model};
 use super::steps::Send;
+use crate::bit;
 
 impl Model {
     pub(super) fn method(&self, number: u16, send: Send, which: u8, flags: u8) -> Method<'static> {

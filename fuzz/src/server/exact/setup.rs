@@ -2,8 +2,8 @@
 
 use amqp_codec::server::{Config, Feature, Quirk};
 
-use super::bit;
 use super::reading::EMPTY_COST;
+use crate::bit;
 
 const FEATURES: [Feature; 3] = [
     Feature::Transactions,

@@ -2,8 +2,9 @@
 
 use amqp_codec::{Method, channel, confirm, tx};
 
-use super::bit;
-use super::model::{Mode, Model};
+use super::model::Model;
+use crate::bit;
+use crate::model::Mode;
 
 /// The longest bodies that fit one frame, and that the codec copies; each with one byte more.
 const LARGE_SIZES: [usize; 4] = [4088, 4089, 8192, 8193];
