@@ -97,6 +97,7 @@ pub enum ClientEvent {
         count: Option<u64>,
     },
     /// The stream of a subscription was deleted. The subscription reads the next stream of that name from its start.
+    /// It does the same if, after a partition, RabbitMQ has two different messages at one offset.
     #[non_exhaustive]
     StreamReplaced {
         /// The name of the stream.

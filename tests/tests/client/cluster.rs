@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use amqp_client::client::{Delivery, FailureReason, Item};
-use amqp_client::{Connection, Consume, QueueDeclare, QueueType, Topology};
+use amqp_client::{
+    ConfirmChannel, Connection, Consume, Outcome, QueueDeclare, QueueType, StreamOffset, Topology,
+};
 use amqp_test_support::wait;
 use amqp_tests::proxy::Ending;
 use amqp_tests::{Cluster, Proxy, Version};
@@ -99,6 +101,56 @@ async fn a_stream_continues_when_another_node_loses_its_replica_on_v4_3() {
     assert!(matches!(item, Some(Item::Interrupted(_))), "{item:?}");
     queue.fill(100..101).await;
     assert_eq!(ack(&mut subscription, 1).await, [100]);
+}
+
+/// When the old leader restarts as a replica, `rabbit_stream_queue` keeps what a consumer has read
+/// ahead. That can include messages which the new leader has replaced.
+#[tokio::test]
+async fn a_stream_delivers_discarded_messages_after_a_partition_on_v4_3() {
+    let cluster = Cluster::start(Version::V4_3).await;
+    // The first stream makes this node the leader of the coordinator.
+    let majority = confirming(&cluster, 0).await;
+    majority.queue_declare(stream("first")).await.unwrap();
+    for (reads_ahead, expected) in [(true, "discarded"), (false, "confirmed")] {
+        let setting = format!("application:set_env(rabbit, stream_read_ahead, {reads_ahead})");
+        let victim = cluster.node(2);
+        victim.eval(&setting).await;
+        let minority = confirming(&cluster, 2).await;
+        minority.queue_declare(stream(expected)).await.unwrap();
+        let publish = async |channel: &ConfirmChannel, body| {
+            channel.publish("", expected, message(body)).await
+        };
+        let before = publish(&minority, "before").await.unwrap();
+        assert_eq!(before.await, Outcome::Acked);
+
+        cluster.cut_off(2).await;
+        let confirmed = publish(&majority, "confirmed").await.unwrap();
+        assert_eq!(confirmed.await, Outcome::Acked);
+        drop(publish(&minority, "discarded").await.unwrap());
+        // The consumer must start before the restart, which this delays.
+        victim.eval("sys:suspend(osiris_server_sup)").await;
+        cluster.heal(2).await;
+        let consume = Consume::new(expected).stream_offset(StreamOffset::First);
+        let mut consumer = minority.consume(consume).await.unwrap();
+        let mut next = async || soon("a delivery", consumer.next()).await.unwrap().unwrap();
+        assert_eq!(next().await.body(), b"before");
+
+        victim.eval("sys:resume(osiris_server_sup)").await;
+        assert_eq!(next().await.body(), expected.as_bytes());
+    }
+}
+
+fn stream(name: &str) -> QueueDeclare {
+    QueueDeclare::new(name)
+        .durable()
+        .queue_type(QueueType::Stream)
+}
+
+async fn confirming(cluster: &Cluster, node: usize) -> ConfirmChannel {
+    let uri = format!("amqp://{}", cluster.node(node).address());
+    let connection = Connection::open(uri.as_str()).await.unwrap();
+    let channel = connection.open_channel().await.unwrap();
+    channel.confirm_select().await.unwrap()
 }
 
 /// `rabbit_fifo` gives up only the active consumers of a lost node. A new leader looks at all.

@@ -25,7 +25,11 @@ pub(super) async fn judge(
                 disconnects <= history.cuts()
             }
             ClientEvent::MessageTooLarge { message, .. } => history.report(message),
-            ClientEvent::StreamReplaced { queue, .. } => history.was_deleted(&queue.to_string()),
+            ClientEvent::StreamReplaced { queue, .. } => {
+                let queue = queue.to_string();
+                history.was_deleted(&queue)
+                    || may_deliver_discarded(&program.seed) && history.has_reused_offset(&queue)
+            }
             ClientEvent::MessagesLost { queue: name, .. } => {
                 let mut queues = program.queues.iter();
                 match queues.find(|queue| queue.name == name.to_string()) {
@@ -43,8 +47,16 @@ pub(super) async fn judge(
     }
 }
 
+/// After a partition, the old leader of a stream can deliver what the new one has replaced.
+fn may_deliver_discarded(seed: &Seed) -> bool {
+    has_met_partition(seed) && seed.version == Version::V4_3
+}
+
 /// A split Mnesia forgets what a worker has declared in the minority.
 fn may_lose_new_queues(seed: &Seed) -> bool {
-    seed.verdict.outage_has_begun()
-        && (seed.version, seed.outage().trouble) == (Version::V4_0, Trouble::CutOff)
+    has_met_partition(seed) && seed.version == Version::V4_0
+}
+
+fn has_met_partition(seed: &Seed) -> bool {
+    seed.verdict.outage_has_begun() && seed.outage().trouble == Trouble::CutOff
 }

@@ -43,6 +43,8 @@ pub(super) struct History {
     /// The queues that have a member on the victim of an outage, or are reached through it.
     pub(super) exposed: BTreeSet<String>,
     pub(super) is_closing: bool,
+    /// The messages that the broker has delivered at each offset of each stream.
+    pub(super) offsets: BTreeMap<(String, u64), BTreeSet<Id>>,
     cut_connections: BTreeSet<usize>,
 }
 
@@ -293,6 +295,12 @@ impl History {
 
     pub(super) fn was_deleted(&self, queue: &str) -> bool {
         self.deleted.contains_key(queue)
+    }
+
+    /// Whether the broker has delivered two messages at one offset of the stream.
+    pub(super) fn has_reused_offset(&self, stream: &str) -> bool {
+        let mut offsets = self.offsets.iter();
+        offsets.any(|((name, _), messages)| name == stream && messages.len() > 1)
     }
 
     pub(super) fn is_deletion_over(&self, queue: &str) -> bool {

@@ -219,6 +219,10 @@ impl Channel {
         if history.readers[reader].no_ack && history.message(id).is_too_large {
             history.ledger.remove(id);
         }
+        if let Some(offset) = headers(&properties).get_u64("x-stream-offset") {
+            let place = (history.readers[reader].queue.clone(), offset);
+            history.offsets.entry(place).or_default().insert(id);
+        }
         // A retry can still have the header of its original.
         let failures = if redelivered {
             delivery_count(&properties)
