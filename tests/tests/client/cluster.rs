@@ -12,7 +12,7 @@ use amqp_client::{
 };
 use amqp_test_support::wait;
 use amqp_tests::proxy::Ending;
-use amqp_tests::{Cluster, Proxy, Version};
+use amqp_tests::{Broker, Cluster, Proxy, Version};
 use tokio::sync::watch;
 
 use crate::consuming::queue::{Queue, ack};
@@ -273,7 +273,38 @@ async fn a_partition_leaves_a_new_quorum_queue_without_members_on_v4_0() {
     first.restart().await;
     cluster.until_whole().await;
 
-    let client = connect(options(first.address())).await;
+    assert_confirms_nothing_until_deleted(first).await;
+}
+
+/// `ra:start_cluster` first starts the members, and then calls an election. A member with an empty
+/// log never calls one itself.
+#[tokio::test]
+async fn a_crash_leaves_a_new_quorum_queue_without_a_leader_on_v4_3() {
+    let cluster = Cluster::start(Version::V4_3).await;
+    let [first, _, third] = cluster.nodes();
+    let has_member = async |node: &Broker| node.eval("is_pid(whereis('%2F_q'))").await == "true";
+    // This delays the last member, and so the election, until the crash.
+    third.eval("sys:suspend(ra_server_sup_sup)").await;
+    let channel = confirming(&cluster, 0).await;
+    let crash = async {
+        wait::until("the first member", async || has_member(first).await).await;
+        first.sync().await;
+        first.kill().await;
+    };
+    let (declared, ()) = tokio::join!(channel.queue_declare(quorum("q")), crash);
+    declared.unwrap_err();
+    third.eval("sys:resume(ra_server_sup_sup)").await;
+    first.start_again().await;
+    cluster.until_whole().await;
+    for node in cluster.nodes() {
+        wait::until("each member", async || has_member(node).await).await;
+    }
+
+    assert_confirms_nothing_until_deleted(first).await;
+}
+
+async fn assert_confirms_nothing_until_deleted(node: &Broker) {
+    let client = connect(options(node.address())).await;
     client
         .declare(Topology::new().queue(quorum("q")))
         .await
@@ -288,7 +319,7 @@ async fn a_partition_leaves_a_new_quorum_queue_without_members_on_v4_0() {
         "{failure}"
     );
 
-    first.ctl(&["delete_queue", "q"]).await;
+    node.ctl(&["delete_queue", "q"]).await;
     let publisher = client.publisher();
     let is_repaired = async || publisher.publish("", "q", message("tea")).await.is_ok();
     wait::until("the new queue", is_repaired).await;

@@ -32,6 +32,15 @@ pub(super) async fn never_started(cluster: &Cluster, victim: usize) -> String {
     cluster.node((victim + 1) % 3).eval(question).await
 }
 
+/// Calls an election in each queue of an Erlang list.
+pub(super) async fn elect(cluster: &Cluster, queues: &str) {
+    let election = format!(
+        "[catch ra:trigger_election(amqqueue:get_pid(Queue))
+            || Name <- {queues}, {{ok, Queue}} <- [rabbit_amqqueue:lookup(Name)]]"
+    );
+    cluster.node(0).eval(&election).await;
+}
+
 /// Deletes the queues of an Erlang list.
 pub(super) async fn delete(cluster: &Cluster, queues: &str) {
     let deletion = format!(

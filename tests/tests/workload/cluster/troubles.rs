@@ -74,7 +74,14 @@ async fn leave(cluster: &Cluster, outage: &Outage) {
 async fn come_back(cluster: &Cluster, outage: &Outage) {
     let victim = cluster.node(outage.victim);
     match outage.trouble {
-        Trouble::Kill | Trouble::Stop => node::start_again(victim).await,
+        // Some of these queues start by themselves, so a deletion could lose messages.
+        Trouble::Kill => {
+            let leaderless = members::never_started(cluster, outage.victim).await;
+            node::start_again(victim).await;
+            println!("calling elections in the quorum queues that never started: {leaderless}");
+            members::elect(cluster, &leaderless).await;
+        }
+        Trouble::Stop => node::start_again(victim).await,
         Trouble::CutOff if cluster.version() == Version::V4_3 => cluster.heal(outage.victim).await,
         // Only a restart mends a split Mnesia.
         Trouble::CutOff => {
