@@ -9,11 +9,14 @@ use amqp_codec::ReplyCode;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::outage::{Outage, Phase};
+use crate::outage::{Outage, Phase, Trouble};
 use crate::set_aside::Reason;
 
 /// What takes longer than this hangs.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+/// A channel's first publish to a quorum queue can reach a leader that was replaced while it was
+/// frozen. The whole channel then waits this long for an answer (`rabbit_fifo_client:enqueue`).
+const ENQUEUER_TIMEOUT: Duration = Duration::from_secs(65);
 
 #[derive(Debug, Clone)]
 pub(crate) enum Finding {
@@ -49,6 +52,9 @@ impl Verdict {
         let over = async {
             if let Some(outage) = &self.outage {
                 outage.reached(Phase::Over).await;
+                if outage.trouble == Trouble::Freeze {
+                    sleep(ENQUEUER_TIMEOUT).await;
+                }
             }
             sleep(PATIENCE).await;
         };
