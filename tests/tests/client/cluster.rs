@@ -10,6 +10,7 @@ use amqp_client::client::{Delivery, FailureReason, Item};
 use amqp_client::{
     ConfirmChannel, Connection, Consume, Outcome, QueueDeclare, QueueType, StreamOffset, Topology,
 };
+use amqp_test_support::live::confirm_channel;
 use amqp_test_support::wait;
 use amqp_tests::proxy::Ending;
 use amqp_tests::{Broker, Cluster, Proxy, Version};
@@ -148,9 +149,7 @@ fn stream(name: &str) -> QueueDeclare {
 
 async fn confirming(cluster: &Cluster, node: usize) -> ConfirmChannel {
     let uri = format!("amqp://{}", cluster.node(node).address());
-    let connection = Connection::open(uri.as_str()).await.unwrap();
-    let channel = connection.open_channel().await.unwrap();
-    channel.confirm_select().await.unwrap()
+    confirm_channel(&Connection::open(uri.as_str()).await.unwrap()).await
 }
 
 /// `rabbit_fifo` gives up only the active consumers of a lost node. A new leader looks at all.

@@ -100,7 +100,7 @@ impl Outage {
         }
     }
 
-    pub(crate) fn may_silence_streams(&self) -> bool {
+    pub(crate) fn has_partitioned(&self) -> bool {
         self.trouble == Trouble::CutOff && self.has_reached(Phase::Leaving)
     }
 

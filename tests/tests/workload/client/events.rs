@@ -5,7 +5,7 @@ use amqp_tests::Version;
 use tokio::sync::broadcast::Receiver;
 
 use super::program::Program;
-use crate::outage::Trouble;
+use crate::outage::Outage;
 use crate::queues::Kind;
 use crate::seed::Seed;
 use crate::verdict::ensure;
@@ -58,5 +58,6 @@ fn may_lose_new_queues(seed: &Seed) -> bool {
 }
 
 fn has_met_partition(seed: &Seed) -> bool {
-    seed.verdict.outage_has_begun() && seed.outage().trouble == Trouble::CutOff
+    let outage = seed.verdict.outage.as_deref();
+    outage.is_some_and(Outage::has_partitioned)
 }

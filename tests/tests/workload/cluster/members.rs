@@ -34,18 +34,19 @@ pub(super) async fn never_started(cluster: &Cluster, victim: usize) -> String {
 
 /// Calls an election in each queue of an Erlang list.
 pub(super) async fn elect(cluster: &Cluster, queues: &str) {
-    let election = format!(
-        "[catch ra:trigger_election(amqqueue:get_pid(Queue))
-            || Name <- {queues}, {{ok, Queue}} <- [rabbit_amqqueue:lookup(Name)]]"
-    );
-    cluster.node(0).eval(&election).await;
+    let election = "catch ra:trigger_election(amqqueue:get_pid(Queue))";
+    for_each(cluster, queues, election).await;
 }
 
 /// Deletes the queues of an Erlang list.
 pub(super) async fn delete(cluster: &Cluster, queues: &str) {
-    let deletion = format!(
-        r#"[rabbit_amqqueue:delete(Queue, false, false, <<"guest">>)
-            || Name <- {queues}, {{ok, Queue}} <- [rabbit_amqqueue:lookup(Name)]]"#
-    );
-    cluster.node(0).eval(&deletion).await;
+    let deletion = r#"rabbit_amqqueue:delete(Queue, false, false, <<"guest">>)"#;
+    for_each(cluster, queues, deletion).await;
+}
+
+/// Evaluates `action` with each of the queues that still exist as `Queue`.
+async fn for_each(cluster: &Cluster, queues: &str, action: &str) {
+    let call =
+        format!("[{action} || Name <- {queues}, {{ok, Queue}} <- [rabbit_amqqueue:lookup(Name)]]");
+    cluster.node(0).eval(&call).await;
 }

@@ -83,7 +83,7 @@ async fn subscribe(lane: &Lane) -> Result<(), Error> {
 /// After a partition, a stream may never send a confirmed message to a consumer that it has.
 fn is_silenced(lane: &Lane) -> bool {
     lane.queue.kind == Kind::Stream
-        && lane.seed.outage().may_silence_streams()
+        && lane.seed.outage().has_partitioned()
         && lane.state().confirmed.is_some()
         && lane.debts.has_idle_consumer(&lane.queue.name)
 }
