@@ -20,6 +20,9 @@ pub(super) struct Window {
     consumers: Slab<Tally>,
     /// The deliveries that the application holds, and that the broker has not taken back.
     held: u64,
+    /// How many of those a failed commit has put back, to wait for the next consumer. That takes
+    /// over only after the application has read on, so they do not count against its limit.
+    pub(super) put_back: u64,
     /// Whether the reader waits for `held` to fall.
     is_awaited: bool,
 }
@@ -150,7 +153,8 @@ impl Window {
 
     fn is_full(&self, current: &Tally) -> bool {
         let limit: u16 = self.prefetch.requested;
-        limit > 0 && self.held >= limit.saturating_add(current.extra).into()
+        let held: u64 = self.held.saturating_sub(self.put_back);
+        limit > 0 && held >= limit.saturating_add(current.extra).into()
     }
 
     /// Counts one more delivery as held, unless the application holds as many as it has asked for.

@@ -377,6 +377,62 @@ async fn a_publish_that_is_always_refused_is_tried_ever_less_often() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_commit_that_fails_during_a_change_of_the_prefetch_holds_nothing_up() {
+    for pause in [Duration::ZERO, Duration::from_secs(600)] {
+        let (broker, client, _) = relay().await;
+        let work = QueueDeclare::new("work").queue_type(Quorum).durable();
+        let topology = Topology::new().queue(work.delivery_limit(2));
+        client.declare(topology).await.unwrap();
+        let queue = broker.queue("work");
+        let fill = |numbers: std::ops::Range<u32>| {
+            for number in numbers {
+                queue.put(number.to_string());
+            }
+        };
+
+        // Three messages near their limit make the next subscription begin with a prefetch of 1.
+        fill(0..3);
+        let mut earlier = client.consume(Consume::new("work")).await.unwrap();
+        for _ in 0..3 {
+            next(&mut earlier).await.requeue_as_failed();
+        }
+        sleep(Duration::from_secs(1)).await;
+        drop(earlier);
+        sleep(Duration::from_secs(5)).await;
+        fill(3..20);
+
+        // The prefetch goes through 1, 2 and 4 to 5. The consumer with 4 has two deliveries left.
+        let consume = Consume::new("work").prefetch(5);
+        let mut subscription = client.consume_tx(consume).await.unwrap();
+        let mut batch_to = async |exchange| {
+            let mut batch = Vec::new();
+            for _ in 0..5 {
+                batch.push((forward(&mut subscription, exchange, "").await, Ack));
+            }
+            batch
+        };
+        let refused = batch_to("missing").await;
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(queue.ready(), 20 - (1 + 2 + 4 + 5));
+        TxDelivery::commit_all(refused).await.unwrap_err();
+
+        sleep(pause).await;
+        let began = tokio::time::Instant::now();
+        let mut tags = Vec::new();
+        for _ in 0..4 {
+            let batch = batch_to("x").await;
+            tags.extend(batch.iter().map(|(it, _)| it.tag().number()));
+            drop(TxDelivery::commit_all(batch).await.unwrap());
+        }
+        assert!(began.elapsed() < Duration::from_secs(1), "{pause:?}");
+        // A requeue would show as a higher tag, and could count against the delivery limit.
+        tags.sort_unstable();
+        assert_eq!(tags, Vec::from_iter(1..=20), "{pause:?}");
+        assert_eq!(broker.queue("out").ready(), 20);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_returned_message_is_reported_and_its_queue_comes_back() {
     let (broker, client, mut subscription) = relay().await;
     let log = Log::of_this_thread(tracing::Level::WARN);

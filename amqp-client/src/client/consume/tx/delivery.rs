@@ -14,7 +14,7 @@ use super::precheck::{Failed, Precheck};
 use super::sent::finish_if_sent;
 use crate::api::Committed;
 use crate::client::consume::delivery::{Delivery, Verdict};
-use crate::client::consume::feed::Source;
+use crate::client::consume::feed::{Feed, Source};
 use crate::client::consume::life::Life;
 use crate::client::consume::life::SubscriptionPhase::{Changing, HandingOver};
 use crate::client::publish::commit::Uncommitted;
@@ -165,11 +165,14 @@ impl TxDelivery {
         if self.hand_out_again() || self.check().is_err() {
             return;
         }
-        // The consumer may be about to get a successor on the same channel.
+        // The consumer may be about to get a successor on the same channel. Like an unread
+        // delivery, this one then waits for as long as the application takes to read on.
         self.client.connections.runtime.clone().spawn(async move {
             let is_changing = |life: &Life| matches!(life.phase(), Changing | HandingOver);
-            let changed = self.source.feed.wait_for(|life| !is_changing(life));
-            let _ = timeout(self.client.connections.options.call_deadline(), changed).await;
+            let feed: &Feed = &self.source.feed;
+            feed.change(|life| life.window.put_back += 1);
+            feed.wait_for(|life| !is_changing(life)).await;
+            feed.change(|life| life.window.put_back -= 1);
             self.hand_out_again();
         });
     }
