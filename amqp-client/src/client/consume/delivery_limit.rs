@@ -44,6 +44,11 @@ fn may_have_limit(facts: QueueFacts) -> bool {
     facts.queue_type != Some(QueueType::Classic) || facts.delivery_limit.is_some()
 }
 
+/// Whether the queue may count a requeue as a failed delivery.
+pub(super) fn requeue_may_count(source: &Source, facts: QueueFacts) -> bool {
+    source.broker.counts_requeues && may_have_limit(facts)
+}
+
 /// Reports that messages have gone back unread. `delivery_count` is the highest among them.
 pub(super) fn report(
     shared: &ConsumeState,

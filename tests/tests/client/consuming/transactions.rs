@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use amqp_broker::Broker;
+use amqp_broker::{Broker, Version};
 use amqp_client::QueueType::{Classic, Quorum, Stream};
 use amqp_client::client::Verdict::Ack;
 use amqp_client::client::{FailureReason, NotSentReason, TxDelivery, TxSubscription};
@@ -259,7 +259,12 @@ async fn only_results_for_the_full_queue_are_held(stage: Stage) {
 
 /// A subscription to the queue `in`, which has one message. The exchange `x` leads to the queue `out`.
 async fn relay() -> (&'static Broker, Client, TxSubscription) {
-    let broker = &*Box::leak(Box::new(Broker::start().await.unwrap()));
+    relay_on(Version::default()).await
+}
+
+async fn relay_on(version: Version) -> (&'static Broker, Client, TxSubscription) {
+    let broker = Broker::builder().version(version).start().await.unwrap();
+    let broker = &*Box::leak(Box::new(broker));
     let options = quick(ConnectOptions::new()).open_with(move |options| {
         let (near, far) = tokio::io::duplex(1 << 16);
         broker.serve(far);
@@ -378,8 +383,14 @@ async fn a_publish_that_is_always_refused_is_tried_ever_less_often() {
 
 #[tokio::test(start_paused = true)]
 async fn a_commit_that_fails_during_a_change_of_the_prefetch_holds_nothing_up() {
-    for pause in [Duration::ZERO, Duration::from_secs(600)] {
-        let (broker, client, _) = relay().await;
+    // A requeue on 4.0 would take three messages over their limit. On 4.3 it keeps them safe.
+    for (version, pause, requeued) in [
+        (Version::V4_0, 0, 0),
+        (Version::V4_0, 600, 0),
+        (Version::V4_3, 0, 0),
+        (Version::V4_3, 600, 5),
+    ] {
+        let (broker, client, _) = relay_on(version).await;
         let work = QueueDeclare::new("work").queue_type(Quorum).durable();
         let topology = Topology::new().queue(work.delivery_limit(2));
         client.declare(topology).await.unwrap();
@@ -413,21 +424,17 @@ async fn a_commit_that_fails_during_a_change_of_the_prefetch_holds_nothing_up() 
         };
         let refused = batch_to("missing").await;
         sleep(Duration::from_secs(1)).await;
-        assert_eq!(queue.ready(), 20 - (1 + 2 + 4 + 5));
+        let undelivered = 20 - (1 + 2 + 4 + 5);
+        assert_eq!(queue.ready(), undelivered);
         TxDelivery::commit_all(refused).await.unwrap_err();
+        sleep(Duration::from_secs(pause)).await;
+        assert_eq!(queue.ready(), undelivered + requeued, "{version:?}");
 
-        sleep(pause).await;
         let began = tokio::time::Instant::now();
-        let mut tags = Vec::new();
         for _ in 0..4 {
-            let batch = batch_to("x").await;
-            tags.extend(batch.iter().map(|(it, _)| it.tag().number()));
-            drop(TxDelivery::commit_all(batch).await.unwrap());
+            drop(TxDelivery::commit_all(batch_to("x").await).await.unwrap());
         }
-        assert!(began.elapsed() < Duration::from_secs(1), "{pause:?}");
-        // A requeue would show as a higher tag, and could count against the delivery limit.
-        tags.sort_unstable();
-        assert_eq!(tags, Vec::from_iter(1..=20), "{pause:?}");
+        assert!(began.elapsed() < Duration::from_secs(1), "{version:?}");
         assert_eq!(broker.queue("out").ready(), 20);
     }
 }

@@ -14,6 +14,7 @@ use super::precheck::{Failed, Precheck};
 use super::sent::finish_if_sent;
 use crate::api::Committed;
 use crate::client::consume::delivery::{Delivery, Verdict};
+use crate::client::consume::delivery_limit::requeue_may_count;
 use crate::client::consume::feed::{Feed, Source};
 use crate::client::consume::life::Life;
 use crate::client::consume::life::SubscriptionPhase::{Changing, HandingOver};
@@ -22,6 +23,8 @@ use crate::client::publish::failure::{PublishFailure, publication};
 use crate::client::publish::held::Held;
 use crate::client::publish::state::PublishState;
 use crate::client::publish::transaction::hold_for_ack;
+use crate::client::topology::description::QueueFacts;
+use crate::config::NEVER;
 use crate::error::{CommitError, OneLine, UsageError};
 use crate::message::Message;
 use crate::proto;
@@ -165,13 +168,19 @@ impl TxDelivery {
         if self.hand_out_again() || self.check().is_err() {
             return;
         }
-        // The consumer may be about to get a successor on the same channel. Like an unread
-        // delivery, this one then waits for as long as the application takes to read on.
+        // The consumer may be about to get a successor on the same channel, once the application
+        // has read on. If that takes long, the message is safer in its queue, unless the requeue
+        // counts as a failure.
+        let facts: QueueFacts = self.client.topology.facts(self.source.queue());
+        let patience: Duration = match requeue_may_count(&self.source, facts) {
+            true => NEVER,
+            false => self.client.connections.options.call_deadline(),
+        };
         self.client.connections.runtime.clone().spawn(async move {
             let is_changing = |life: &Life| matches!(life.phase(), Changing | HandingOver);
             let feed: &Feed = &self.source.feed;
             feed.change(|life| life.window.put_back += 1);
-            feed.wait_for(|life| !is_changing(life)).await;
+            let _ = timeout(patience, feed.wait_for(|life| !is_changing(life))).await;
             feed.change(|life| life.window.put_back -= 1);
             self.hand_out_again();
         });
