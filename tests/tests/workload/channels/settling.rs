@@ -27,6 +27,8 @@ struct Held {
     id: Id,
     kind: Kind,
     acker: Acker,
+    /// A dropped recover may have requeued it before the settlement with `multiple` that covers it.
+    may_be_passed_over: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -40,7 +42,12 @@ impl Deliveries {
     pub(super) fn hold(&mut self, id: Id, kind: Kind, delivery: &Delivery) {
         let acker = delivery.acker();
         self.tags.insert(acker.tag().number());
-        self.held.push(Held { id, kind, acker });
+        self.held.push(Held {
+            id,
+            kind,
+            acker,
+            may_be_passed_over: false,
+        });
     }
 
     /// Returns whether the settlement was sent.
@@ -97,7 +104,7 @@ impl<M: Mode> Session<'_, M> {
     pub(super) fn settle_multiple(&mut self) -> Result<(), Error> {
         let Deliveries { tags, held, .. } = &mut self.deliveries;
         let unread = (1..).find(|tag| !tags.contains(tag)).unwrap();
-        let covered: Vec<_> = held
+        let mut covered: Vec<_> = held
             .extract_if(.., |held| held.acker.tag().number() < unread)
             .collect();
         let Some(last) = covered.iter().max_by_key(|held| held.acker.tag().number()) else {
@@ -109,6 +116,10 @@ impl<M: Mode> Session<'_, M> {
             Settlement::Reject => last.acker.reject_multiple(),
             Settlement::Requeue => last.acker.requeue_multiple(),
         };
+        let last = last.acker.tag();
+        for held in covered.iter_mut().filter(|held| held.acker.tag() != last) {
+            held.may_be_passed_over = self.deliveries.may_be_stale;
+        }
         match self.deliveries.check(settled)? {
             true => self.record(covered, how),
             false => self.deliveries.held.extend(covered),
@@ -135,11 +146,14 @@ impl<M: Mode> Session<'_, M> {
         }
     }
 
-    /// Tells the ledger which messages may be gone, and returns them.
+    /// Tells the ledger which messages may be gone, and returns those that must be.
     pub(super) fn apply_settlements(&mut self) -> Vec<Removal> {
         let mut removals = Vec::new();
         for (held, how) in self.deliveries.uncommitted.drain(..) {
             match how {
+                Settlement::Ack | Settlement::Reject if held.may_be_passed_over => {
+                    self.seed.ledger.remove(held.id);
+                }
                 Settlement::Ack | Settlement::Reject => {
                     self.seed.ledger.remove(held.id);
                     removals.push(Removal {
