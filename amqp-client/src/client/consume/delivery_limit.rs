@@ -44,11 +44,6 @@ fn may_have_limit(facts: QueueFacts) -> bool {
     facts.queue_type != Some(QueueType::Classic) || facts.delivery_limit.is_some()
 }
 
-/// Whether the queue may count a requeue as a failed delivery.
-pub(super) fn requeue_may_count(source: &Source, facts: QueueFacts) -> bool {
-    source.broker.counts_requeues && may_have_limit(facts)
-}
-
 /// Reports that messages have gone back unread. `delivery_count` is the highest among them.
 pub(super) fn report(
     shared: &ConsumeState,
@@ -74,11 +69,20 @@ pub(super) fn report_if_dropped(
     delivery_count: u64,
     facts: QueueFacts,
 ) {
-    let default: Option<u64> = (source.broker.limits_deliveries && may_have_limit(facts))
-        .then_some(DEFAULT_DELIVERY_LIMIT);
     let has_failed: bool = source.broker.counts_requeues || source.channel.close_reason().is_some();
-    // A higher count proves that the queue has another limit.
-    if has_failed && facts.delivery_limit.or(default) == Some(delivery_count) {
+    if has_failed && is_last_attempt(source, delivery_count, facts) {
         shared.report_loss(source.queue(), None);
     }
+}
+
+/// Whether the queue would remove a message with this count if it were requeued.
+pub(super) fn requeue_drops(source: &Source, delivery_count: u64, facts: QueueFacts) -> bool {
+    source.broker.counts_requeues && is_last_attempt(source, delivery_count, facts)
+}
+
+fn is_last_attempt(source: &Source, delivery_count: u64, facts: QueueFacts) -> bool {
+    let default: Option<u64> = (source.broker.limits_deliveries && may_have_limit(facts))
+        .then_some(DEFAULT_DELIVERY_LIMIT);
+    // A higher count proves that the queue has another limit.
+    facts.delivery_limit.or(default) == Some(delivery_count)
 }

@@ -20,8 +20,8 @@ pub(super) struct Window {
     consumers: Slab<Tally>,
     /// The deliveries that the application holds, and that the broker has not taken back.
     held: u64,
-    /// How many of those a failed commit has put back, to wait for the next consumer. That takes
-    /// over only after the application has read on, so they do not count against its limit.
+    /// How many of `held` are from a failed commit, and wait for the next consumer. They do not
+    /// count against the limit, because that consumer takes over only if the application reads on.
     pub(super) put_back: u64,
     /// Whether the reader waits for `held` to fall.
     is_awaited: bool,

@@ -383,10 +383,10 @@ async fn a_publish_that_is_always_refused_is_tried_ever_less_often() {
 
 #[tokio::test(start_paused = true)]
 async fn a_commit_that_fails_during_a_change_of_the_prefetch_holds_nothing_up() {
-    // A requeue on 4.0 would take three messages over their limit. On 4.3 it keeps them safe.
+    // A long pause requeues the failed batch, except what that would take over its limit on 4.0.
     for (version, pause, requeued) in [
         (Version::V4_0, 0, 0),
-        (Version::V4_0, 600, 0),
+        (Version::V4_0, 600, 2),
         (Version::V4_3, 0, 0),
         (Version::V4_3, 600, 5),
     ] {

@@ -12,11 +12,11 @@ use tokio::time::{sleep, timeout};
 use super::Owner;
 use super::successor::{Step, can_change_prefetch, may_be_auto_delete};
 use crate::api::{Consume, Consumer};
-use crate::client::consume::delivery_limit::requeue_may_count;
 use crate::client::consume::feed::Source;
 use crate::client::consume::life::Trigger;
 use crate::client::consume::prefetch::PrefetchEvent;
 use crate::client::topology::description::QueueFacts;
+use crate::declare::QueueType;
 use crate::driver::ConsumerEnd;
 
 /// How often a consumer that stalls its connection looks whether another part of the program has
@@ -34,6 +34,12 @@ pub(super) async fn harms_others(source: &Source, consumer: &Consumer, facts: Qu
     if requeue_may_count(source, facts) && consumer.unread().highest_count > Some(0) {
         pending().await
     }
+}
+
+fn requeue_may_count(source: &Source, facts: QueueFacts) -> bool {
+    let has_no_limit: bool =
+        facts.queue_type == Some(QueueType::Classic) && facts.delivery_limit.is_none();
+    source.broker.counts_requeues && !has_no_limit
 }
 
 impl Owner {

@@ -14,7 +14,7 @@ use super::precheck::{Failed, Precheck};
 use super::sent::finish_if_sent;
 use crate::api::Committed;
 use crate::client::consume::delivery::{Delivery, Verdict};
-use crate::client::consume::delivery_limit::requeue_may_count;
+use crate::client::consume::delivery_limit::requeue_drops;
 use crate::client::consume::feed::{Feed, Source};
 use crate::client::consume::life::Life;
 use crate::client::consume::life::SubscriptionPhase::{Changing, HandingOver};
@@ -170,9 +170,9 @@ impl TxDelivery {
         }
         // The consumer may be about to get a successor on the same channel, once the application
         // has read on. If that takes long, the message is safer in its queue, unless the requeue
-        // counts as a failure.
+        // would take it over its delivery limit.
         let facts: QueueFacts = self.client.topology.facts(self.source.queue());
-        let patience: Duration = match requeue_may_count(&self.source, facts) {
+        let patience: Duration = match requeue_drops(&self.source, self.delivery_count(), facts) {
             true => NEVER,
             false => self.client.connections.options.call_deadline(),
         };
