@@ -25,7 +25,8 @@ pub(super) fn allows_more(held_for: Duration, delivery_count: u64, facts: QueueF
     held_for < QUICK_ACK && delivery_count < facts.delivery_limit.unwrap_or(DEFAULT_DELIVERY_LIMIT)
 }
 
-/// Whether the unread deliveries of a consumer that has ended call for a lower prefetch.
+/// Whether the unread deliveries of a consumer that has ended call for a lower prefetch. The
+/// declared type does not matter, because RabbitMQ can let a quorum queue be declared as classic.
 pub(super) fn endangers(source: &Source, facts: QueueFacts) -> bool {
     let consumer = source.consumer.as_ref().filter(|_| source.needs_acks());
     let count: Option<u64> = consumer.and_then(|consumer| consumer.unread().highest_count);
@@ -35,13 +36,14 @@ pub(super) fn endangers(source: &Source, facts: QueueFacts) -> bool {
 /// Whether a message with so many failed deliveries has used up half of its limit.
 fn is_near(delivery_count: u64, facts: QueueFacts) -> bool {
     let limit: u64 = facts.delivery_limit.unwrap_or(DEFAULT_DELIVERY_LIMIT);
-    may_have_limit(facts) && delivery_count >= (limit / 2).max(1)
+    delivery_count >= (limit / 2).max(1)
 }
 
-/// A classic queue counts nothing. A message in it can still have a count, from the quorum queue
-/// out of which it was forwarded.
+/// Whether to report a high count. A classic queue counts nothing, but a message in it can have a
+/// count from the quorum queue out of which it was forwarded.
 fn may_have_limit(facts: QueueFacts) -> bool {
-    facts.queue_type != Some(QueueType::Classic) || facts.delivery_limit.is_some()
+    let is_classic: bool = facts.is_declared && facts.queue_type == Some(QueueType::Classic);
+    !is_classic || facts.delivery_limit.is_some()
 }
 
 /// Reports that messages have gone back unread. `delivery_count` is the highest among them.
@@ -51,7 +53,7 @@ pub(super) fn report(
     delivery_count: u64,
     facts: QueueFacts,
 ) {
-    if is_near(delivery_count, facts) {
+    if may_have_limit(facts) && is_near(delivery_count, facts) {
         tracing::warn!(
             queue = %OneLine(source.queue()),
             delivery_count,

@@ -73,8 +73,8 @@ pub(in crate::client) enum Role {
 /// What the declaration of a queue shows. A policy may add to it. The default is for a queue that is not in the topology.
 #[derive(Debug, Clone, Copy, Default)]
 pub(in crate::client) struct QueueFacts {
-    /// Whether the declaration does more than check that the queue exists.
-    pub(in crate::client) is_described: bool,
+    /// Whether the topology has a declaration that is not passive. The broker checks no other.
+    pub(in crate::client) is_declared: bool,
     /// `None` if the type is unknown. A queue without `x-queue-type` has the default type of its virtual host.
     pub(in crate::client) queue_type: Option<QueueType>,
     pub(in crate::client) max_length: Option<u64>,
@@ -98,10 +98,9 @@ impl QueueFacts {
         let (method, arguments) = (&declare.method, &declare.method.arguments);
         let number = |name| arguments.get_i64(name).and_then(|it| it.try_into().ok());
         let limit = arguments.get_i64("x-delivery-limit");
-        let queue_type: Option<QueueType> = checked::queue_type(method);
         QueueFacts {
-            is_described: !method.passive || queue_type.is_some(),
-            queue_type,
+            is_declared: !method.passive,
+            queue_type: checked::queue_type(method),
             max_length: number("x-max-length"),
             max_length_bytes: number("x-max-length-bytes"),
             rejects_publish: arguments.get_str("x-overflow") == Some("reject-publish"),

@@ -12,7 +12,7 @@ use amqp_client::{
     Client, ConnectOptions, Connection, Consume, Event, ExchangeDeclare, Limits, Message, Overflow,
     StreamOffset, Topology,
 };
-use amqp_tests::Version;
+use amqp_tests::{Broker, Version};
 use futures_util::StreamExt;
 
 use super::queue::*;
@@ -319,6 +319,29 @@ async fn repeated_endings_spare_the_unread_messages(stage: Stage) {
         queue.fill(0..60).await;
         ack(&mut subscription, 10).await;
         queue.until_ready_in(14..=30).await;
+    }
+}
+
+#[tokio::test]
+async fn cuts_spare_a_quorum_queue_that_is_declared_as_classic_on_v4_3() {
+    let relaxed = "quorum_queue.property_equivalence.relaxed_checks_on_redeclaration = true";
+    let node = Broker::builder(Version::V4_3).config(relaxed).start().await;
+    let queue = Queue::on(node, Quorum, |it| it).await;
+    queue.fill(0..100).await;
+    let client = queue.client().await;
+    let as_classic = Topology::new().queue(queue.declare.clone().queue_type(Classic));
+    client.declare(as_classic.clone()).await.unwrap();
+    let mut subscription = client.consume(queue.consume()).await.unwrap();
+    let mut handled = std::collections::BTreeSet::new();
+    for _ in 0..25 {
+        handled.extend(ack(&mut subscription, 1).await);
+        // Lets the ack and the unread deliveries arrive.
+        client.declare(as_classic.clone()).await.unwrap();
+        let cut = until("the cut", || !client.health().is_ready());
+        queue.while_disconnected(cut).await;
+    }
+    while handled.len() < 100 {
+        handled.extend(ack(&mut subscription, 1).await);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use amqp_client::QueueType::{Classic, Quorum, Stream};
 use amqp_client::client::{ClientEvent, NotReady};
-use amqp_client::{Message, Overflow};
+use amqp_client::{Message, Overflow, QueueDeclare, Topology};
 use amqp_tests::{Log, Version};
 use tracing::Level;
 
@@ -88,7 +88,7 @@ async fn unread_messages_near_the_delivery_limit_are_logged_on_v4_0() {
 async fn only_a_queue_that_may_have_a_delivery_limit_is_said_to_drop_messages() {
     let log = Log::of_this_thread(Level::WARN);
     let stage = Stage::in_memory(Version::V4_0).await;
-    let check = async |kind, is_known| {
+    let check = async |kind, declare: Option<fn(QueueDeclare) -> QueueDeclare>| {
         let queue = Queue::new(stage, kind).await;
         for number in 0..30 {
             let forwarded = Message::new(number.to_string()).header("x-delivery-count", 20);
@@ -96,10 +96,11 @@ async fn only_a_queue_that_may_have_a_delivery_limit_is_said_to_drop_messages() 
         }
         let mut losses = 0;
         for _ in 0..=20 {
-            let client = match is_known {
-                true => queue.client_that_knows().await,
-                false => queue.client().await,
-            };
+            let client = queue.client().await;
+            if let Some(declare) = declare {
+                let topology = Topology::new().queue(declare(queue.declare.clone()));
+                client.declare(topology).await.unwrap();
+            }
             ack(&mut client.consume(queue.consume()).await.unwrap(), 1).await;
             client.close().await.unwrap();
             losses += client.metrics().losses;
@@ -108,9 +109,10 @@ async fn only_a_queue_that_may_have_a_delivery_limit_is_said_to_drop_messages() 
         (losses, log.count(&queue.name) > 0)
     };
     let reports = tokio::join!(
-        check(Classic, true),
-        check(Quorum, true),
-        check(Quorum, false)
+        check(Classic, Some(|same| same)),
+        check(Quorum, Some(|same| same)),
+        check(Quorum, Some(|same| same.queue_type(Classic).passive())),
+        check(Quorum, None)
     );
-    assert_eq!(reports, ((0, false), (1, true), (1, true)));
+    assert_eq!(reports, ((0, false), (1, true), (1, true), (1, true)));
 }

@@ -60,7 +60,8 @@ pub(in crate::client::consume) fn can_change_prefetch(shared: &ConsumeState, fee
 /// Whether the broker may delete the queue when it has no consumer. No method tells, so only the
 /// topology can say no.
 pub(super) fn may_be_auto_delete(facts: QueueFacts) -> bool {
-    facts.auto_delete || !facts.is_described
+    let is_described: bool = facts.is_declared || facts.queue_type.is_some();
+    facts.auto_delete || !is_described
 }
 
 /// Waits until the broker closes a channel on which the application may hold messages of a stream.
