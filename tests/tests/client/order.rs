@@ -7,7 +7,11 @@ use std::time::Duration;
 
 use amqp_broker::Broker;
 use amqp_client::client::{FailureReason, NotSentReason, PublishFailure, Published, Unroutable};
-use amqp_client::{Binding, Message, Publication, Publisher, QueueDeclare, QueueType, Topology};
+use amqp_client::codec::MethodId;
+use amqp_client::{
+    Binding, Client, ExchangeDeclare, Message, Publication, Publisher, QueueDeclare, QueueType,
+    Topology,
+};
 use amqp_tests::proxy::Ending;
 use amqp_tests::{Peer, Proxy, Version};
 use futures_util::future::join_all;
@@ -168,7 +172,11 @@ mod unsent_batch {
         }
     }
 
-    on_each_stage!(stays_behind_messages_in_doubt, gets_past_bad_messages);
+    on_each_stage!(
+        stays_behind_messages_in_doubt,
+        gets_past_bad_messages,
+        keeps_its_order_while_its_only_exchange_is_missing
+    );
 
     async fn stays_behind_messages_in_doubt(stage: Stage) {
         let queue = Queue::new(stage, QueueType::Classic).await;
@@ -234,6 +242,73 @@ mod unsent_batch {
             let stored: HashSet<_> = stored.iter().map(|got| parse(&got.body)).collect();
             assert_eq!(stored.len(), 997);
         }
+    }
+
+    #[tokio::test]
+    async fn messages_that_have_failed_once_are_in_flight_together_with_new_ones() {
+        let (broker, client) = stage().await;
+        let publisher = client.publisher();
+        let mut first: Vec<_> = work(100).into_iter().step_by(2).collect();
+        let refused = numbered(100).user_id("nobody");
+        first.insert(0, Publication::new("", "work", refused).unwrap());
+        let outcomes = publish(Way::Batch, &publisher, first).await;
+        assert!(outcomes.iter().all(|outcome| word(outcome) == "unknown"));
+
+        let held = broker.on_publish("work").hold().times(100);
+        let release = async {
+            assert!(held.wait_until_applied(100).await);
+            held.release();
+        };
+        tokio::join!(publish(Way::Batch, &publisher, work(100)), release);
+        assert!(stored(&broker).into_iter().eq(0..100));
+    }
+
+    /// As an outbox that starts before its exchange exists.
+    async fn keeps_its_order_while_its_only_exchange_is_missing(stage: Stage) {
+        let queue = Queue::new(stage, QueueType::Classic).await;
+        queue.proxy.keep(1 << 20);
+        let (name, client) = (&*queue.name, queue.client().await);
+        let publisher = client.publisher().in_flight(16, 1 << 20);
+        let publication = |number| Publication::new(name, "", numbered(number)).unwrap();
+        let outbox: Vec<_> = (0..200).map(publication).collect();
+        for _ in 0..5 {
+            let before = queue.proxy.count(MethodId::BASIC_PUBLISH);
+            let outcomes = publish(Way::Batch, &publisher, outbox.clone()).await;
+            assert!(outcomes.iter().all(Result::is_err));
+            // What the batch sends after a refusal could get ahead of the refused messages.
+            assert!(queue.proxy.count(MethodId::BASIC_PUBLISH) - before <= 16);
+        }
+        let topology = Topology::new()
+            .exchange(ExchangeDeclare::new(name, "fanout"))
+            .binding(Binding::queue(name).to(name));
+        client.declare(topology).await.unwrap();
+        publish(Way::Batch, &publisher, outbox).await;
+        let stored = queue.drain("").await;
+        assert!(stored.iter().map(|got| parse(&got.body)).eq(0..200));
+    }
+
+    /// All failures go to one exchange, but the broker refuses only one key.
+    #[tokio::test]
+    async fn gets_past_a_forbidden_key_on_v4_3() {
+        let node = amqp_tests::Broker::shared(Version::V4_3).await;
+        let vhost = node.vhost("order").await;
+        node.eval(&format!(
+            r#"ok = rabbit_auth_backend_internal:set_topic_permissions(
+                <<"guest">>, <<"{}">>, <<"amq.topic">>, <<"^open$">>, <<".*">>, <<"tests">>)"#,
+            vhost.name
+        ))
+        .await;
+        let client = Client::connect(&*vhost.uri).await.unwrap();
+        let publisher = client.publisher().not_mandatory().in_flight(16, 1 << 20);
+        let key = |number| if number == 0 { "secret" } else { "open" };
+        let publication = |number| Publication::new("amq.topic", key(number), numbered(number));
+        let mut rest: Vec<_> = (0..100).flat_map(publication).collect();
+        for _ in 0..6 {
+            let outcomes = publish(Way::Batch, &publisher, rest).await;
+            let failures = outcomes.into_iter().filter_map(Result::err);
+            rest = failures.map(|failure| *failure.publication).collect();
+        }
+        assert_eq!(rest.len(), 1);
     }
 
     #[tokio::test]

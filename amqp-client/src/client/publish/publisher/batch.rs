@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::Publisher;
 use super::publish::{Ending, Publish};
-use super::search::{Search, fingerprint};
+use super::search::{Search, Suspicion, fingerprint};
 use super::ticket::Ticket;
 use crate::client::publish::decision::{RetryPhase, Scope, may_be_refused};
 use crate::client::publish::failure::{
@@ -15,6 +15,7 @@ use crate::client::publish::failure::{
 };
 use crate::client::publish::outcomes::PublishRecord;
 use crate::client::publish::prepare::id_origin;
+use crate::error::reason::Subject;
 use crate::error::{NotSent, UsageError};
 use crate::message::{IdOrigin, Message, Publication};
 use crate::outcome::UnknownReason;
@@ -38,7 +39,11 @@ const MAX_PASSES: usize = 8;
 /// through, put every failure that is not [`Invalid`](FailureReason::Invalid) into a new batch of
 /// the same client, until none is left. That takes about six batches, because each sends fewer
 /// messages along with the refused one. The order is then lost, and a message can arrive once for
-/// each batch. The batch of an ordered publisher finds the refused message by itself, and stops there.
+/// each batch. If all failures go to one exchange that is missing or forbidden, they keep their order.
+///
+/// **To repeat a list from its first failure on, use the batch of an ordered publisher.** It finds
+/// the refused message by itself, and stops there. Any other batch goes on past that message when
+/// it is repeated, so the messages behind it would be stored again each time.
 ///
 /// ```no_run
 /// # async fn example(client: amqp_client::Client) {
@@ -67,15 +72,17 @@ impl Publisher {
         }
     }
 
-    /// Isolates a message of a batch if it is a suspect, and returns its window.
-    fn continue_search(&self, publish: &mut Publish) -> Option<usize> {
-        let window: usize = self.queue.search.lock().take(publish.publication())?;
-        let scope: Scope = Scope::Channel;
-        publish.attempts.history.phase = RetryPhase::Isolated { scope, window };
+    /// If a message is a suspect, lets its batch go on past refusals, and returns the suspicion.
+    fn continue_search(&self, publish: &mut Publish) -> Option<Suspicion> {
+        let suspicion: Suspicion = self.queue.search.lock().take(publish.publication())?;
+        if suspicion.has_failed_twice {
+            let (scope, window) = (Scope::Channel, suspicion.window);
+            publish.attempts.history.phase = RetryPhase::Isolated { scope, window };
+        }
         if let Some(lane) = &self.options.own_lane {
             lane.passes.store(MAX_PASSES, Ordering::Relaxed);
         }
-        Some(window)
+        Some(suspicion)
     }
 }
 
@@ -110,29 +117,32 @@ impl Batch {
             let number: u64 = publisher.queue.next_number();
             let mut publish: Box<Publish> =
                 Publish::new(client, options, number, publication, origin, began);
-            let window: Option<usize> = publisher.continue_search(&mut publish);
+            let suspicion: Option<Suspicion> = publisher.continue_search(&mut publish);
             let ticket = Ticket::if_valid(&publisher, publish, invalid);
-            started.push((id, record, window, ticket));
+            started.push((id, record, suspicion, ticket));
         }
         let mut results = Vec::with_capacity(started.len());
         let mut ending: Option<UsageError> = None;
-        let mut suspects: Vec<(u64, Option<usize>)> = Vec::new();
-        for (id, record, window, ticket) in started {
+        let mut suspects: Vec<(u64, Option<Suspicion>)> = Vec::new();
+        for (id, record, suspicion, ticket) in started {
             let mut result: Ending = async { ticket?.result().await }.await;
             if let Err(failure) = &mut result
                 && !options.policy.keeps_order
             {
                 failure.reason = explain(failure.reason.clone(), &mut ending);
                 if may_be_refused(&failure.reason) {
-                    suspects.push((fingerprint(&failure.publication), window));
+                    suspects.push((fingerprint(&failure.publication), suspicion));
                 }
             }
             results.push(record.end(id, result.map_err(|failure| *failure)));
         }
+        if only_one_exchange_fails(&results) {
+            return results;
+        }
         let search: &mut Search = &mut publisher.queue.search.lock();
         let together: usize = suspects.len().min(options.confirm.max_in_flight);
-        for (suspect, window) in suspects {
-            search.add(suspect, together, window);
+        for (suspect, earlier) in suspects {
+            search.add(suspect, together, earlier);
         }
         results
     }
@@ -143,6 +153,22 @@ impl Batch {
     pub async fn commit(self) -> Vec<Result<Published, PublishFailure>> {
         self.finish().await
     }
+}
+
+/// Whether all failures go to an exchange that the broker has refused. No valid message is then
+/// stuck behind a bad one, and a search would only reorder them once the exchange is there.
+fn only_one_exchange_fails(results: &[Result<Published, PublishFailure>]) -> bool {
+    let mut failures = results.iter().filter_map(|result| result.as_ref().err());
+    let names_exchange = |failure: &&PublishFailure| {
+        matches!(&failure.reason, FailureReason::Invalid(UsageError::ChannelClosed(closed))
+            if matches!(closed.subject, Subject::Exchange(_)))
+    };
+    failures
+        .clone()
+        .find(names_exchange)
+        .is_some_and(|refused| {
+            failures.all(|failure| failure.publication.exchange == refused.publication.exchange)
+        })
 }
 
 /// Tells the rest of a batch what has stopped it, because `EarlierFailed` is about an ordered

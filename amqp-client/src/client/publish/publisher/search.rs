@@ -2,8 +2,8 @@
 //!
 //! The broker closes the channel for such a message, and discards those behind it. A batch sends
 //! nothing twice, so all that were in flight fail. If the program puts them into another batch, they
-//! would fail together again. They therefore go with fewer and fewer in flight, as the retries of a
-//! publisher do, until the refused one is alone.
+//! would fail together again. After their second failure they therefore go with fewer and fewer in
+//! flight, as the retries of a publisher do, until the refused one is alone.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -21,44 +21,48 @@ const BODY_PREFIX: usize = 1024;
 
 /// The suspects by their fingerprints.
 #[derive(Default)]
-pub(super) struct Search(HashMap<u64, Suspects>);
+pub(super) struct Search(HashMap<u64, Suspicion>);
 
-/// Messages with the same fingerprint.
-#[derive(Default)]
-struct Suspects {
+/// What the failures of the messages with one fingerprint mean for their next attempt.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Suspicion {
     count: usize,
-    window: usize,
+    /// How many messages may be in flight with one of them.
+    pub(super) window: usize,
+    /// Only then are they sent apart. A message that has failed once is probably valid, and a batch
+    /// pays a round trip for each change between suspects and other messages.
+    pub(super) has_failed_twice: bool,
 }
 
 impl Search {
     /// Notes a message that has failed with up to `together` messages in flight. After its first
     /// failure it may go with as many again, because the program may have corrected the cause.
-    pub(super) fn add(&mut self, suspect: u64, together: usize, earlier_window: Option<usize>) {
-        let window: usize = match earlier_window {
-            Some(earlier) => earlier.min(together).div_ceil(SEARCH_FACTOR),
+    pub(super) fn add(&mut self, suspect: u64, together: usize, earlier: Option<Suspicion>) {
+        let window: usize = match earlier {
+            Some(earlier) => earlier.window.min(together).div_ceil(SEARCH_FACTOR),
             None => together,
         };
         if self.0.len() == MAX_SUSPECTS {
             self.0.clear();
         }
-        let suspects: &mut Suspects = self.0.entry(suspect).or_default();
-        suspects.count += 1;
-        suspects.window = suspects.window.max(window);
+        let suspicion: &mut Suspicion = self.0.entry(suspect).or_default();
+        suspicion.count += 1;
+        suspicion.window = suspicion.window.max(window);
+        suspicion.has_failed_twice |= earlier.is_some();
     }
 
-    /// If a message is a suspect, forgets that, and returns how many may be in flight with it.
-    pub(super) fn take(&mut self, publication: &Publication) -> Option<usize> {
+    /// If a message is a suspect, returns that suspicion and forgets it.
+    pub(super) fn take(&mut self, publication: &Publication) -> Option<Suspicion> {
         if self.0.is_empty() {
             return None;
         }
         let key: u64 = fingerprint(publication);
-        let suspects: &mut Suspects = self.0.get_mut(&key)?;
-        let window: usize = suspects.window;
-        suspects.count -= 1;
-        if suspects.count == 0 {
-            self.0.remove(&key);
+        let suspicion: &mut Suspicion = self.0.get_mut(&key)?;
+        suspicion.count -= 1;
+        match suspicion.count {
+            0 => self.0.remove(&key),
+            _ => Some(*suspicion),
         }
-        Some(window)
     }
 }
 
