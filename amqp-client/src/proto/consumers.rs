@@ -117,7 +117,7 @@ impl Consumer {
     }
 
     fn may_read_stream(&self) -> bool {
-        matches!(self.queue_type, KnownType::Stream | KnownType::Unknown)
+        self.queue_type == KnownType::Stream || self.queue_type.is_undecided()
     }
 
     /// Returns the queue for which its deliveries have to be settled, or `None` without acks.
@@ -133,7 +133,7 @@ impl Consumer {
             Life::Starting(_) => Recipient::Undecided,
             Life::Active(id) => Recipient::Consumer {
                 id,
-                is_first: self.queue_type == KnownType::Unknown,
+                is_first: self.queue_type.is_undecided(),
             },
             Life::Cancelling | Life::Ended => Recipient::Nobody,
         }
@@ -189,9 +189,12 @@ impl Consumers {
     pub(super) fn learn_type(&mut self, id: ConsumerId, delivery: &Delivery) -> Option<KnownType> {
         let (_, consumer) = self.find(id)?;
         consumer.queue_type = match consumer.queue_type {
-            KnownType::Unknown if consumer.needs_acks && delivery.may_be_from_stream() => {
+            KnownType::Unknown | KnownType::WasQuorum
+                if consumer.needs_acks && delivery.may_be_from_stream() =>
+            {
                 KnownType::Stream
             }
+            KnownType::WasQuorum => KnownType::Quorum,
             KnownType::Unknown if delivery.is_from_quorum_queue() => KnownType::Quorum,
             KnownType::Unknown => KnownType::ClassicOrQuorum,
             known => known,

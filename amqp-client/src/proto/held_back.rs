@@ -9,6 +9,7 @@
 //! The commands for a queue are the channel's settlements, its publishes to that queue, and the
 //! returns of the deliveries that have crossed a cancel.
 
+use std::mem::replace;
 use std::time::{Duration, Instant};
 
 use amqp_codec::{MethodId, ShortStr};
@@ -42,6 +43,8 @@ pub(super) struct HeldBack {
     /// The publishes to named exchanges since the channel has read a known quorum queue. Their
     /// route is unknown, so they count for each queue.
     routed: u64,
+    /// Whether settlements wait for a commit.
+    is_transactional: bool,
     pause_ends: Option<Instant>,
 }
 
@@ -52,6 +55,8 @@ pub(super) struct QueueIndex(u16);
 /// What a channel has sent to one queue.
 #[derive(Debug, Default)]
 struct Commands {
+    /// Whether the type is known. Some rules apply only then, so that other queues get no pause.
+    is_quorum: bool,
     /// The calls that have settled its deliveries. Acks count one by one even if they are joined,
     /// because the broker makes a command for each consumer.
     settled: u64,
@@ -59,9 +64,11 @@ struct Commands {
     last_call: u64,
     /// How many of `settled` are needed. The end of the channel makes up for the requeues after them.
     needed: u64,
-    /// How many of `settled` came before the last basic.get.
+    /// How many of `settled` came before the last tx.commit.
+    committed: u64,
+    /// How many of `settled` the last basic.get has proven.
     before_get: u64,
-    /// How many of `settled` came before the last basic.cancel or basic.get.
+    /// How many of `settled` the last basic.cancel or basic.get has proven.
     before_proof: u64,
     /// How many of `settled` came before the last pause of a flush.
     before_pause: u64,
@@ -88,6 +95,13 @@ impl QueueIndex {
 
     /// Once a channel has read so many queues, all further ones count as one.
     const LAST: QueueIndex = QueueIndex(4095);
+
+    /// This bit marks the index that is kept with the delivery of a get.
+    const FOR_GET: u16 = 1 << 15;
+
+    pub(super) fn for_get(self) -> Self {
+        QueueIndex(self.0 | Self::FOR_GET)
+    }
 }
 
 impl HeldBack {
@@ -97,11 +111,15 @@ impl HeldBack {
         if !queue_type.may_be_quorum() {
             return QueueIndex::NONE;
         }
-        self.indices.get(queue).unwrap_or_else(|| {
+        let index: QueueIndex = self.indices.get(queue).unwrap_or_else(|| {
             let index: QueueIndex = self.add_queue();
             self.indices.set(queue, index);
             index
-        })
+        });
+        if let Some(commands) = self.commands(index) {
+            commands.is_quorum |= queue_type.counts_as_quorum();
+        }
+        index
     }
 
     fn add_queue(&mut self) -> QueueIndex {
@@ -118,7 +136,8 @@ impl HeldBack {
 
     #[inline]
     fn commands(&mut self, queue: QueueIndex) -> Option<&mut Commands> {
-        self.queues.get_mut(usize::from(queue.0))
+        let position: usize = (queue.0 & !QueueIndex::FOR_GET).into();
+        self.queues.get_mut(position)
     }
 
     /// Records a call that settles deliveries. Follow it with [`settled`](Self::settled).
@@ -127,14 +146,16 @@ impl HeldBack {
         self.calls = self.calls.wrapping_add(1);
     }
 
-    /// Records that the last call covers a delivery of this queue. It counts once for each queue.
+    /// Records that the last call covers a delivery of this queue. A call is one command for each
+    /// delivery of a get, and one for all other deliveries of the queue.
     #[inline]
     pub(super) fn settled(&mut self, queue: QueueIndex, how: Settle, broker: &Behaviour) {
         let call: u64 = self.calls;
+        let is_from_get: bool = queue.0 & QueueIndex::FOR_GET != 0;
         if let Some(commands) = self.commands(queue)
-            && commands.last_call != call
+            && ((is_from_get && commands.is_quorum)
+                || replace(&mut commands.last_call, call) != call)
         {
-            commands.last_call = call;
             commands.settled = commands.settled.wrapping_add(1);
             if how != (Settle::Nack { requeue: true }) || broker.close_costs_more_than_requeue {
                 commands.needed = commands.settled;
@@ -152,7 +173,7 @@ impl HeldBack {
     #[inline(never)]
     fn count_publish(&mut self, publication: &Publication) {
         if !publication.exchange.is_empty() {
-            let counts: bool = self.type_read == KnownType::Quorum;
+            let counts: bool = self.type_read.counts_as_quorum();
             self.routed = self.routed.saturating_add(counts.into());
         } else if let Some(queue) = self.indices.get(&publication.routing_key)
             && let Some(commands) = self.commands(queue)
@@ -161,13 +182,30 @@ impl HeldBack {
         }
     }
 
-    /// Records a request that concerns `queue`.
-    pub(super) fn request(&mut self, method: MethodId, queue: QueueIndex) {
-        let routed: u64 = self.routed;
-        match (method, self.commands(queue)) {
-            (MethodId::BASIC_CANCEL, Some(commands)) => commands.before_proof = commands.settled,
-            (MethodId::BASIC_GET, Some(commands)) => {
-                (commands.before_get, commands.before_proof) = (commands.settled, commands.settled);
+    /// Records a request that concerns `queue`. At most `unconfirmed` publishes are still pending.
+    pub(super) fn request(&mut self, method: MethodId, queue: QueueIndex, unconfirmed: u64) {
+        if matches!(method, MethodId::TX_SELECT | MethodId::TX_COMMIT) {
+            self.is_transactional = true;
+            for commands in &mut self.queues {
+                commands.committed = commands.settled;
+            }
+        }
+        let (routed, is_transactional) = (self.routed, self.is_transactional);
+        let Some(commands) = self.commands(queue) else {
+            return;
+        };
+        // So many publishes hold back the settlements by themselves, and the request overtakes both.
+        if commands.is_quorum && commands.publishes(routed, unconfirmed) >= MAX_PENDING {
+            return;
+        }
+        let proven: u64 = match commands.is_quorum && is_transactional {
+            true => commands.committed,
+            false => commands.settled,
+        };
+        match method {
+            MethodId::BASIC_CANCEL => commands.before_proof = proven,
+            MethodId::BASIC_GET => {
+                (commands.before_get, commands.before_proof) = (proven, proven);
                 (commands.published, commands.routed_before) = (0, routed);
                 commands.may_return_many = false;
             }
@@ -179,6 +217,7 @@ impl HeldBack {
     pub(super) fn quorum_consumer_ended(&mut self, queue: QueueIndex, prefetch: u16) {
         self.type_read = KnownType::Quorum;
         if let Some(commands) = self.commands(queue) {
+            commands.is_quorum = true;
             commands.may_return_many |= prefetch == 0 || u64::from(prefetch) > NEVER_HELD_BACK;
         }
     }
@@ -218,9 +257,14 @@ impl Commands {
     /// Whether the commands beyond the first `earlier` settlements can reach the broker's limit.
     fn has_many_after(&self, earlier: u64, routed: u64, unconfirmed: u64) -> bool {
         let settlements: u64 = self.settled.saturating_sub(earlier);
-        let routed: u64 = routed.saturating_sub(self.routed_before);
-        let publishes: u64 = self.published.saturating_add(routed).min(unconfirmed);
+        let publishes: u64 = self.publishes(routed, unconfirmed);
         settlements > NEVER_HELD_BACK || settlements.saturating_add(publishes) >= MAX_PENDING
+    }
+
+    /// How many publishes to the queue may be pending.
+    fn publishes(&self, routed: u64, unconfirmed: u64) -> u64 {
+        let routed: u64 = routed.saturating_sub(self.routed_before);
+        self.published.saturating_add(routed).min(unconfirmed)
     }
 }
 

@@ -1,7 +1,8 @@
 //! What the declarations of a connection tell about the types of its queues.
 //!
-//! Somebody else can replace a queue with one of another type. So a type is forgotten when the
-//! connection deletes the queue, when a call finds it missing, or when the server cancels a consumer.
+//! A type is forgotten when the connection deletes the queue. Somebody else can replace a queue
+//! too, so its type is in doubt once a call has found it missing, or the server has cancelled a
+//! consumer.
 
 use std::collections::BTreeMap;
 
@@ -20,6 +21,8 @@ pub(super) enum KnownType {
     Stream,
     ClassicOrQuorum,
     Unknown,
+    /// A quorum queue that may have been replaced, most likely by another one.
+    WasQuorum,
     Quorum,
 }
 
@@ -33,6 +36,18 @@ impl KnownType {
             Some(QueueType::Stream) if !declare.passive => KnownType::Stream,
             Some(_) | None => KnownType::Unknown,
         }
+    }
+
+    /// Whether a consumer's first delivery has to show if the queue is a stream.
+    #[inline]
+    pub(super) fn is_undecided(self) -> bool {
+        matches!(self, KnownType::Unknown | KnownType::WasQuorum)
+    }
+
+    /// Whether the queue gets the pauses that only a known quorum queue is worth.
+    #[inline]
+    pub(super) fn counts_as_quorum(self) -> bool {
+        matches!(self, KnownType::WasQuorum | KnownType::Quorum)
     }
 
     #[inline]
@@ -73,5 +88,13 @@ impl<T: Copy> ByQueue<T> {
 impl QueueTypes {
     pub(super) fn type_of(&self, queue: &ShortStr<'_>) -> KnownType {
         self.get(queue).unwrap_or(KnownType::Unknown)
+    }
+
+    /// Notes that somebody may have replaced a queue.
+    pub(super) fn doubt(&mut self, queue: &ShortStr<'_>) {
+        match self.type_of(queue).counts_as_quorum() {
+            true => self.set(queue, KnownType::WasQuorum),
+            false => self.forget(queue),
+        }
     }
 }

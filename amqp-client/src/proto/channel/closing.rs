@@ -215,7 +215,7 @@ impl<P: PublishData> Channel<P> {
             && matches!(closed.reason, Reason::NoQueue | Reason::Other)
             && let Some(rpc) = self.rpcs.awaited()
         {
-            shared.queue_types.forget(&rpc.queue);
+            shared.queue_types.doubt(&rpc.queue);
         }
         self.note_loss(UsageError::ChannelClosed(closed.clone()), shared);
         if !self.life.has_ended() {

@@ -150,7 +150,7 @@ impl<P: PublishData> Channel<P> {
     ) {
         let queue_type: KnownType = shared.queue_types.type_of(&get.queue);
         let mut rpc: Rpc = self.rpc_for_queue(Some(request), get, &get.queue);
-        rpc.queue_index = self.held_back.read_from(&get.queue, queue_type);
+        rpc.queue_index = self.held_back.read_from(&get.queue, queue_type).for_get();
         rpc.no_ack = get.no_ack;
         self.queue(rpc, shared);
     }
@@ -219,11 +219,8 @@ impl<P: PublishData> Channel<P> {
             return self.settle_around_too_large(delivery_tag, how, shared);
         }
         self.held_back.begin_settlement();
-        let mut last: QueueIndex = QueueIndex::NONE;
         let mut on_settled = |delivery: Delivered| {
-            if replace(&mut last, delivery.queue) != delivery.queue {
-                self.held_back.settled(delivery.queue, how, &shared.broker);
-            }
+            self.held_back.settled(delivery.queue, how, &shared.broker);
             if let Mode::Tx(transaction) = &mut self.mode {
                 transaction.settled(delivery, multiple);
             }

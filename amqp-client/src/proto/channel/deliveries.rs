@@ -253,7 +253,7 @@ impl<P: PublishData> Channel<P> {
         let tag: &ShortStr<'_> = &cancel.consumer_tag;
         let running: Option<&Consumer> = self.consumers.running(tag.as_bytes());
         if let Some(consumer) = running.or_else(|| self.starting_consumer(tag)) {
-            shared.queue_types.forget(&consumer.queue);
+            shared.queue_types.doubt(&consumer.queue);
         }
         if running.is_none() {
             if self.starting_consumer(tag).is_some() {
@@ -297,7 +297,7 @@ impl<P: PublishData> Channel<P> {
         let prefetch: u16 = self.prefetch.unwrap_or(0);
         match consumer.queue_type {
             KnownType::Stream => self.unsettled.note_stream(),
-            KnownType::Quorum => self
+            KnownType::Quorum | KnownType::WasQuorum => self
                 .held_back
                 .quorum_consumer_ended(consumer.queue_index, prefetch),
             KnownType::Unknown | KnownType::Classic | KnownType::ClassicOrQuorum => {}

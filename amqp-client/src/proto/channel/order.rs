@@ -249,7 +249,8 @@ impl<P: PublishData> Channel<P> {
                 self.sent.request();
             }
             let queue: QueueIndex = self.queue_of_cancel().unwrap_or(queue_index);
-            self.held_back.request(method, queue);
+            self.held_back
+                .request(method, queue, self.max_unconfirmed());
         }
         match prefetch {
             Some(count) if method == MethodId::BASIC_QOS => self.shared_prefetch = count,

@@ -206,7 +206,7 @@ fn a_declared_type_outranks_the_header_of_a_stream() {
 }
 
 #[test]
-fn a_type_is_forgotten_when_its_queue_is_gone() {
+fn a_queue_that_was_gone_may_be_a_stream() {
     type Step = fn(&mut Session, ChannelId);
     fn delete(queue: &str, no_wait: bool) -> queue::Delete<'static> {
         queue::Delete {
@@ -273,11 +273,11 @@ fn a_type_is_forgotten_when_its_queue_is_gone() {
             )
         },
     ];
-    let may_be_a_stream_after = |step: Step| {
+    let may_be_a_stream_after = |kind: &'static str, step: Step| {
         let (mut session, mut id) = Session::on(RABBITMQ);
         let declare = queue::Declare {
             queue: text("q"),
-            arguments: table! { "x-queue-type" => "classic" },
+            arguments: table! { "x-queue-type" => kind },
             ..Default::default()
         };
         let ok = queue::DeclareOk {
@@ -296,8 +296,11 @@ fn a_type_is_forgotten_when_its_queue_is_gone() {
         session.feed(consume_ok("c").streamed("c", 1));
         session.recover(id).is_err()
     };
-    assert_eq!(gone.map(may_be_a_stream_after), [true; 5]);
-    assert_eq!(still_there.map(may_be_a_stream_after), [false; 3]);
+    for kind in ["classic", "quorum"] {
+        let after = |step| may_be_a_stream_after(kind, step);
+        assert_eq!(gone.map(after), [true; 5], "{kind}");
+        assert_eq!(still_there.map(after), [false; 3], "{kind}");
+    }
 }
 
 #[test]

@@ -1,6 +1,8 @@
-//! The pause before a close, on a channel that reads several queues.
+//! When a channel pauses before its close.
 
 use std::collections::{BTreeMap, VecDeque};
+
+use amqp_codec::{queue, tx};
 
 use super::*;
 
@@ -16,6 +18,19 @@ fn close_pauses_after(script: &str) -> bool {
         let held = held.entry(words[1]).or_default();
         for _ in 0..words.get(2).map_or(1, |count| count.parse().unwrap()) {
             match words[0] {
+                "quorum" => {
+                    let declare = queue::Declare {
+                        queue: queue.clone(),
+                        arguments: table! { "x-queue-type" => "quorum" },
+                        ..Default::default()
+                    };
+                    let ok = queue::DeclareOk {
+                        queue: queue.clone(),
+                        ..Default::default()
+                    };
+                    session.call(id, declare);
+                    session.feed(wire().method(1, ok));
+                }
                 "consume" => {
                     let consume = basic::Consume {
                         queue: queue.clone(),
@@ -35,13 +50,46 @@ fn close_pauses_after(script: &str) -> bool {
                     session.feed(wire().content(1, deliver, &Properties::EMPTY, b""));
                     held.push_back(session.deliveries().remove(0).1);
                 }
-                "get" => {
+                step @ ("get" | "take") => {
                     let get = basic::Get {
                         queue: queue.clone(),
                         ..Default::default()
                     };
                     session.call(id, get);
-                    session.feed(wire().method(1, basic::GetEmpty::default()));
+                    if step == "get" {
+                        session.feed(wire().method(1, basic::GetEmpty::default()));
+                    } else {
+                        last_tag += 1;
+                        let ok = basic::GetOk {
+                            delivery_tag: last_tag,
+                            ..Default::default()
+                        };
+                        session.feed(wire().content(1, ok, &Properties::EMPTY, b""));
+                        let Event::Reply(_, Ok(Reply::Got(Some((got, _))))) =
+                            session.events().remove(0)
+                        else {
+                            panic!("no message");
+                        };
+                        held.push_back(got.tag());
+                    }
+                }
+                "delete-elsewhere" => {
+                    let cancel = basic::Cancel {
+                        consumer_tag: consumer_tag.clone(),
+                        no_wait: true,
+                        ..Default::default()
+                    };
+                    session.feed(wire().method(1, cancel));
+                    session.feed_cancel_ok(words[1]);
+                }
+                "publish" => _ = session.publish(id, plain("through an exchange")),
+                "select" => {
+                    session.sent();
+                    session.select_tx(id);
+                }
+                "commit" => {
+                    session.commit(id);
+                    session.feed(wire().method(1, tx::CommitOk {}));
                 }
                 "cancel" => {
                     session.cancel(id, words[1]);
@@ -87,4 +135,34 @@ fn a_reply_proves_something_only_for_its_own_queue() {
     })
     .collect();
     assert_eq!(wrong, []);
+}
+
+/// Each script runs on a queue that is declared as a quorum queue, and on one without a type.
+#[test]
+fn only_a_known_quorum_queue_gets_the_rarer_pauses() {
+    // The get leaves nothing open of the first consumer.
+    const REPLACED: &str = "consume a, delete-elsewhere a, get a, consume a, deliver a 10";
+    let wrong: Vec<_> = [
+        ("take a 100, ack-multiple a", true),
+        ("take a 15, ack-multiple a", false),
+        ("take a 100, ack-multiple a, get a", false),
+        ("take a, consume a, deliver a 100, ack-multiple a", false),
+        ("select tx, take a 20, ack a 20, get a, commit tx", true),
+        ("select tx, take a 20, ack a 20, commit tx, get a", false),
+        ("take a 20, ack a 20, select tx, get a", false),
+        ("take a, publish a 32, ack a, get a", true),
+        ("take a, publish a 31, ack a, get a", false),
+        (&format!("{REPLACED}, publish a 22, ack a 10"), true),
+        (&format!("{REPLACED}, publish a 21, ack a 10"), false),
+        // What is known about one queue says nothing about another.
+        ("get a, take b 100, ack-multiple b", false),
+    ]
+    .into_iter()
+    .filter(|(script, pauses)| {
+        let known = close_pauses_after(&format!("quorum a, {script}"));
+        (known, close_pauses_after(script)) != (*pauses, false)
+    })
+    .map(|(script, _)| script.to_owned())
+    .collect();
+    assert_eq!(wrong, [""; 0]);
 }
