@@ -4,11 +4,20 @@
 //! thread, the task then sends nothing, and the broker ends the connection. tokio's own budget does
 //! not help, because it counts calls and not time.
 //!
-//! A program can notice a yield: `select!` takes another branch, and a publish can be overtaken. So
-//! a call yields only if the task is overdue. Left alone, it runs twice in each heartbeat interval.
+//! A program can notice a yield: `select!` takes another branch, a publish can be overtaken, and a
+//! `timeout` around the call can fire if other tasks use the thread meanwhile. So a call yields only
+//! if the connection's task is overdue. Left alone, that task runs twice in each heartbeat interval.
 //!
-//! The call is ready again as soon as the runtime has polled its timers, so a `timeout` around it
-//! never fires because of the yield.
+//! # How long a call yields
+//! The call hands the runtime a probe, which comes back once the runtime has polled its sockets and
+//! timers. Until then the call wakes itself and returns `Pending`, at most [`MAX_POLLS`] times. If
+//! the probe is still out, the call gives up and goes on, and the next yield is due after [`REST`].
+//!
+//! # How often a call checks
+//! Reading the clock costs a tenth of a publish, so a thread leaves calls unchecked while its checks
+//! follow each other within [`QUICK`]. The gap grows as 0, 1, 3, 7 and then 12 to 15 calls, and falls
+//! back to 0 after a slow check or a yield. With a gap above 7, only every fourth quick check takes
+//! the connection's lock. A loop that turns slow can thus make 15 slow calls before it is noticed.
 
 use std::borrow::Borrow;
 use std::cell::Cell;
@@ -19,13 +28,19 @@ use std::time::{Duration, Instant};
 
 use super::state::{Shared, Turns};
 
-/// A call yields at most so often in a row, because another executor may block the runtime's thread.
-/// tokio takes its turn after 61 polls of tasks.
+/// A call yields at most so often in a row. By default tokio polls its sockets and timers after 61
+/// polls of tasks, so this is enough unless the thread that has the probe is blocked.
 const MAX_POLLS: u8 = u8::MAX;
 
-/// The clock costs a tenth of a publish. So while checks come within this time of each other, more
-/// and more calls go unchecked, up to [`MAX_UNCHECKED`].
+/// How long calls go on without yielding after one has given up. If another executor blocks the
+/// runtime's thread, each yield is in vain, and the rest keeps their cost low. But if the probe was
+/// only with another busy worker thread, a long rest would let the heartbeats be missed.
+const REST: Duration = Duration::from_millis(10);
+
+/// A check is quick if it comes within this time of the thread's last one.
 const QUICK: Duration = Duration::from_millis(100);
+
+/// The largest gap between two checks, in calls.
 const MAX_UNCHECKED: u8 = 15;
 
 thread_local! {
@@ -33,7 +48,7 @@ thread_local! {
     static UNCHECKED: Cell<u8> = const { Cell::new(0) };
     /// The time of the last check, and how many calls it has left unchecked.
     static LAST_CHECK: Cell<Option<(Instant, u8)>> = const { Cell::new(None) };
-    /// Counts the checks, to vary their period.
+    /// Counts the checks, to vary their gap and to choose those that take the lock.
     static CHECKS: Cell<u8> = const { Cell::new(0) };
 }
 
@@ -82,6 +97,7 @@ impl Yielding {
         let can_yield: bool = !cx.waker().data().is_null();
         let was_yielding: bool = self.polls.load(Relaxed) > 0;
         let checks: u8 = CHECKS.get();
+        // The last gap, if this check is quick.
         let quick: Option<u8> = LAST_CHECK
             .get()
             .filter(|(at, _)| !was_yielding && now < *at + QUICK)
@@ -89,11 +105,12 @@ impl Yielding {
         // In a loop at full speed, three checks of four only look at the clock.
         let is_racing: bool = quick.is_some_and(|unchecked| unchecked > MAX_UNCHECKED / 2);
         let must_yield: bool = can_yield
-            && (!is_racing || checks & 3 == 0)
+            && (!is_racing || checks.is_multiple_of(4))
             && shared.with_turns(|turns, heartbeat| {
                 self.step(turns, heartbeat / 4 * patience as u32, now)
             });
-        // With a fixed period, all checks of a loop could fall on the same one of its connections.
+        // With a fixed gap, all checks of a loop could fall on the same one of its connections.
+        // Multiples of 157 spread evenly over a byte, so its top two bits give an irregular 0 to 3.
         let most: u8 = MAX_UNCHECKED - (checks.wrapping_mul(157) >> 6);
         let unchecked: u8 = match quick {
             Some(last) if !must_yield => (last * 2 + 1).min(most),
@@ -109,7 +126,8 @@ impl Yielding {
         Poll::Pending
     }
 
-    /// Returns whether to yield once more. A `limit` of zero stands for no heartbeats.
+    /// Returns whether to yield once more. The task is overdue if it has not run for `limit`, which
+    /// is zero without heartbeats.
     fn step(&self, turns: &mut Turns, limit: Duration, now: Instant) -> bool {
         if self.polls.load(Relaxed) == 0 {
             if limit.is_zero() || turns.of_task.is_none_or(|at| now < at + limit) {
@@ -121,7 +139,8 @@ impl Yielding {
         let polls: u8 = match self.polls.load(Relaxed) {
             _ if self.turn.load(Relaxed) != turns.of_runtime() => 0,
             MAX_POLLS => {
-                turns.of_task = Some(now);
+                // The task counts as overdue at `of_task + limit`, which is now the end of the rest.
+                turns.of_task = (now + REST).checked_sub(limit);
                 0
             }
             polls => polls + 1,

@@ -2,6 +2,7 @@
 
 use std::pin::pin;
 use std::sync::atomic::Ordering;
+use std::task::Poll;
 use std::time::Duration;
 
 use amqp_client::codec::{MethodId, connection};
@@ -159,11 +160,26 @@ async fn a_caller_that_cannot_yield_gets_each_delivery() {
     // Another executor blocks the thread of the runtime, and polls only after a wake.
     for _ in 0..MESSAGES / 2 {
         let mut next = pin!(consumer.next());
-        while let (std::task::Poll::Pending, woken) = poll_once(next.as_mut()) {
+        while let (Poll::Pending, woken) = poll_once(next.as_mut()) {
             assert_eq!(woken.count(), 1);
         }
         work();
     }
+}
+
+/// The runtime gets no turn here, as if it had to wait for another busy worker thread.
+#[tokio::test(start_paused = true)]
+async fn a_reader_that_gives_up_yielding_tries_again_after_10_ms() {
+    let (_broker, connection) = open(2, rules()).await;
+    let mut consumer = filled(&connection).await;
+    let mut yields_after = |millis| {
+        work_for(Duration::from_millis(millis));
+        let mut next = pin!(consumer.next());
+        let polls = std::iter::repeat_with(|| poll_once(next.as_mut()).0);
+        polls.take_while(Poll::is_pending).count() > 0
+    };
+    let yields = [1400, 100, 10, 9].map(&mut yields_after);
+    assert_eq!(yields, [false, true, true, false]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,7 +10,7 @@ use super::{Shared, State};
 
 #[derive(Default)]
 pub(in crate::driver) struct Turns {
-    /// When the task has last run, or a call has given up waiting for it.
+    /// When the task has last run. A call that gives up yielding moves this time forward a little.
     pub(in crate::driver) of_task: Option<Instant>,
     /// How many probes have come back.
     of_runtime: u8,
