@@ -455,10 +455,27 @@ async fn a_copy_of_a_delivery_leaves_out_only_what_its_own_worker_has_added() {
     assert_eq!(key.as_str(), Some("next"));
 
     // The worker has added nothing to a first attempt.
-    let noted = order().header("x-error", "of the publisher");
-    publisher.publish("", "work", noted).await.unwrap();
+    let noted = || order().header("x-error", "old").header("x-retries", 1);
+    publisher.publish("", "work", noted()).await.unwrap();
     let (copy, _) = copies_in_handler(&client, "work", 1).await;
-    assert_eq!(header_names(&copy), ["own", "traceparent", "x-error"]);
+    assert_eq!(
+        header_names(&copy),
+        ["own", "traceparent", "x-error", "x-retries"]
+    );
+
+    // A retry of the first release has the same headers, but comes back from a retry queue.
+    let retry = table! {
+        "x-message-ttl" => 0,
+        "x-dead-letter-exchange" => "",
+        "x-dead-letter-routing-key" => "old",
+    };
+    let queues = Topology::new()
+        .queue(QueueDeclare::new("old").durable())
+        .queue(QueueDeclare::new("old.retry").durable().arguments(retry));
+    client.declare(queues).await.unwrap();
+    publisher.publish("", "old.retry", noted()).await.unwrap();
+    let (copy, _) = copies_in_handler(&client, "old", 1).await;
+    assert_eq!(header_names(&copy), own);
 
     // Whoever reads the parked queue needs to know why a message is there.
     for _ in 0..3 {

@@ -279,7 +279,8 @@ impl Worker {
             let has_route: bool = route::restore(&mut delivery, &failures.queue);
             let retried: i64 = failures.earlier_failures(&delivery);
             // Without queues for failures, the count is the broker's.
-            if has_route || (retried > 0 && failures.places.is_some()) {
+            let has_count: bool = retried > 0 && failures.places.is_some();
+            if has_route || (has_count && bookkeeping::has_own_death(&delivery, &failures.queue)) {
                 delivery.leave_out_of_copies(bookkeeping::headers(&delivery, &failures.queue));
             }
             let (span, delivery) = (delivery.process_span(), Arc::new(delivery));
