@@ -165,7 +165,8 @@ impl ClientOptions {
     ///
     /// If the second connection is lost, the broker may have restarted without the main one
     /// noticing, and may lack your bindings. Publishers therefore use a new second connection only
-    /// after the main one has answered, which usually takes one round trip. If a slow consumer has
+    /// after the main one has answered. That answer waits behind the deliveries that are on their
+    /// way, so [on a slow link it can take long](crate::guide::running#connections). If a consumer has
     /// filled twice its budget, that answer cannot be read, and they go on after a second unless
     /// the main connection is reset. The question is left out if no channel is open or free.
     pub fn separate_connections(mut self) -> Self {

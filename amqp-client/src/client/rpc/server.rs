@@ -20,6 +20,7 @@ use crate::client::worker::existing::{self, Presence};
 use crate::client::worker::handling::{self, Handling};
 use crate::client::worker::obstacles::Obstacle;
 use crate::client::worker::state::WorkerState;
+use crate::client::worker::stop::start_unless_stopped;
 use crate::client::worker::waiting_room::Door;
 use crate::declare::QueueDeclare;
 use crate::error::{Chain, Error, UsageError};
@@ -102,7 +103,8 @@ impl Server {
     }
 
     /// Answers requests until `stop` completes. Then stops taking requests, and returns when the running handlers have
-    /// finished.
+    /// finished. `stop` is first polled after the queue is declared, or
+    /// [during an outage](crate::guide::running#a-stop-during-the-start).
     ///
     /// # Errors
     /// An option is invalid, the queue is missing and cannot be declared, it cannot be consumed from, or the broker has
@@ -124,7 +126,11 @@ impl Server {
         let queue = QueueDeclare::new(&handling.queue)
             .durable()
             .expires(QUEUE_EXPIRES);
-        let declared = existing::declare(&client.consume, queue, Role::Requests).await;
+        let declaring = existing::declare(&client.consume, queue, Role::Requests);
+        let starting = start_unless_stopped(&client.consume.connections, declaring, stop);
+        let Some((declared, stop)) = starting.await else {
+            return Ok(());
+        };
         if let Presence::Missing(refusal) =
             declared.map_err(|error| with_remedy(error, &handling.queue))?
         {

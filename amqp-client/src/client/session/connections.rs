@@ -114,6 +114,18 @@ impl Connections {
         // An application's error is dropped outside of the lock.
         let old: Option<Arc<Error>> = std::mem::replace(&mut self.last_failure.lock(), failure);
         drop(old);
+        self.state.wake();
+    }
+
+    /// Waits until there is no connection, and an attempt to open one has failed.
+    pub(in crate::client) async fn unreachable(&self) {
+        loop {
+            let changed = self.state.changed();
+            if self.open_session().is_none() && self.last_failure().is_some() {
+                return;
+            }
+            changed.await;
+        }
     }
 
     pub(in crate::client) fn last_failure(&self) -> Option<Arc<Error>> {

@@ -15,7 +15,7 @@ mod room;
 mod route;
 mod setup;
 pub(super) mod state;
-mod stop;
+pub(super) mod stop;
 pub(super) mod waiting_room;
 
 use std::fmt::Display;
@@ -35,9 +35,11 @@ use self::retry_queues::{Places, Schedule};
 use self::room::Room;
 use self::setup::Setup;
 use self::state::WorkerState;
+use self::stop::start_unless_stopped;
 use self::waiting_room::{Door, WaitingRoom};
 use super::consume::delivery::Delivery;
 use super::consume::state::ConsumeState;
+use super::session::connections::Connections;
 use super::session::pool::Pool;
 use crate::api::Consume;
 use crate::boxed::Boxed;
@@ -235,6 +237,9 @@ impl Worker {
     /// the running handlers have finished and the consumer has ended. The
     /// [guide](crate::guide::consuming#how-a-consumer-ends) says when other consumers take over.
     ///
+    /// `stop` is first polled after the worker's queues are declared, or
+    /// [during an outage](crate::guide::running#a-stop-during-the-start).
+    ///
     /// `Ok` does not prove that the last acks have arrived. If the connection was lost, or the
     /// broker did not answer within the close deadline, those messages can be delivered again.
     ///
@@ -255,6 +260,11 @@ impl Worker {
         F: Future<Output = Result<(), E>> + Send + 'static,
         E: Display + Send + 'static,
     {
+        let connections: Arc<Connections> = self.client.consume.connections.clone();
+        let Some((prepared, stop)) = start_unless_stopped(&connections, self.prepare(), stop).await
+        else {
+            return Ok(());
+        };
         let Prepared {
             client,
             consume,
@@ -264,7 +274,7 @@ impl Worker {
             running,
             failures,
             mut setup,
-        } = self.prepare().await?;
+        } = prepared?;
         let stop = async {
             tokio::select! {
                 biased;

@@ -1,15 +1,53 @@
-//! Lets a worker's loop, which is a task of its own, see the application's `stop` future in time.
+//! Lets the start of a worker, and the task of its loop, see the application's `stop` future in time.
 //!
 //! That future need not be `Send`, so the caller polls it. If it has been woken, it may be ready. The loop then takes
 //! no delivery until the caller has polled it.
 
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
 use tokio::sync::{Notify, watch};
+
+use crate::client::session::connections::Connections;
+
+/// Runs `start`, and returns its result with what is left of `stop`. Returns `None` if `stop`
+/// completes while the broker cannot be reached.
+///
+/// Without an outage `stop` is not polled, because it may use the queues that `start` declares.
+pub(in crate::client) async fn start_unless_stopped<T>(
+    connections: &Connections,
+    start: impl Future<Output = T>,
+    stop: impl Future<Output = ()>,
+) -> Option<(T, impl Future<Output = ()>)> {
+    let mut stop = Box::pin(stop);
+    let mut has_stopped: bool = false;
+    let stopped_in_outage = async {
+        connections.unreachable().await;
+        has_stopped = poll_fn(|cx| Poll::Ready(stop.as_mut().poll(cx).is_ready())).await;
+        // With a stop that is ready at once, the program wants nothing but the queues.
+        if has_stopped {
+            return pending().await;
+        }
+        stop.as_mut().await;
+        has_stopped = true;
+        // If the broker is back by now, the start may finish.
+        connections.unreachable().await;
+    };
+    let started: T = tokio::select! {
+        biased;
+        started = start => started,
+        () = stopped_in_outage => return None,
+    };
+    let rest_of_stop = async move {
+        if !has_stopped {
+            stop.await;
+        }
+    };
+    Some((started, rest_of_stop))
+}
 
 pub(super) struct Stop {
     /// How often the future has been woken. Its first poll counts as one.

@@ -161,3 +161,48 @@ async fn a_close_waits_once_for_all_subscriptions_and_not_for_a_declaration() {
         assert_eq!((took, failed_close(&client).await), (seconds, 0));
     }
 }
+
+/// Runs a worker or server that starts in an outage of 10 seconds. Returns the seconds that it has
+/// run, and whether it has declared its queue.
+async fn start_in_outage(kind: &str, stop: impl AsyncFnOnce(&Client)) -> (u64, bool) {
+    let (broker, client) = pod(|options| options.backoff(SECOND / 10, SECOND / 10)).await;
+    let outage = broker.on_connect().cut_after(0).always();
+    cut(&broker);
+    until("the cut", || !client.health().is_ready()).await;
+    tokio::spawn(sleep(10 * SECOND).map(move |()| outage.release()));
+    let began = Instant::now();
+    let answer = async |request| handle(request).await.map(|()| message(""));
+    let (stopped, queue) = match kind {
+        "worker" => (
+            client.worker("work").run(handle, stop(&client)).await,
+            "work.parked",
+        ),
+        _ => (
+            client.server("sums").run(answer, stop(&client)).await,
+            "sums",
+        ),
+    };
+    stopped.unwrap();
+    (seconds_since(began), broker.queue(queue).exists())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_ends_a_start_during_an_outage_unless_it_is_ready_at_once() {
+    for kind in ["worker", "server"] {
+        let signal = async |_: &Client| sleep(2 * SECOND).await;
+        assert_eq!(start_in_outage(kind, signal).await, (2, false), "{kind}");
+        let late = async |_: &Client| sleep(12 * SECOND).await;
+        assert_eq!(start_in_outage(kind, late).await, (12, true), "{kind}");
+        let at_once = async |_: &Client| {};
+        assert_eq!(start_in_outage(kind, at_once).await, (10, true), "{kind}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_can_use_the_queue_of_a_server_that_starts_during_an_outage() {
+    let ask = async |client: &Client| {
+        let requester = client.requester();
+        drop(requester.request("sums", message("0")).await.unwrap());
+    };
+    assert_eq!(start_in_outage("server", ask).await, (10, true));
+}
