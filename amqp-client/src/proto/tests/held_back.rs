@@ -9,7 +9,7 @@ use super::*;
 /// Runs steps such as `ack a 20`, in which a queue and its consumer share a name. Returns whether
 /// the close of the channel then pauses.
 fn close_pauses_after(script: &str) -> bool {
-    let (mut session, id) = Session::on(RABBITMQ);
+    let (mut session, mut id) = Session::on(RABBITMQ);
     let mut held: BTreeMap<&str, VecDeque<DeliveryTag>> = BTreeMap::new();
     let mut last_tag = 0;
     for step in script.split(", ") {
@@ -82,6 +82,12 @@ fn close_pauses_after(script: &str) -> bool {
                     session.feed(wire().method(1, cancel));
                     session.feed_cancel_ok(words[1]);
                 }
+                "new" => {
+                    session.feed(wire().channel_close(1, ReplyCode::PRECONDITION_FAILED, "no"));
+                    session.sent();
+                    session.events();
+                    id = session.channel();
+                }
                 "publish" => _ = session.publish(id, plain("through an exchange")),
                 "select" => {
                     session.sent();
@@ -140,8 +146,7 @@ fn a_reply_proves_something_only_for_its_own_queue() {
 /// Each script runs on a queue that is declared as a quorum queue, and on one without a type.
 #[test]
 fn only_a_known_quorum_queue_gets_the_rarer_pauses() {
-    // The get leaves nothing open of the first consumer.
-    const REPLACED: &str = "consume a, delete-elsewhere a, get a, consume a, deliver a 10";
+    const REPLACED: &str = "consume a, delete-elsewhere a, new channel, consume a, deliver a 10";
     let wrong: Vec<_> = [
         ("take a 100, ack-multiple a", true),
         ("take a 15, ack-multiple a", false),
