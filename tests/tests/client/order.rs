@@ -287,6 +287,21 @@ mod unsent_batch {
         assert!(stored.iter().map(|got| parse(&got.body)).eq(0..200));
     }
 
+    /// As an outbox that keeps a message for a missing exchange, and is sometimes idle.
+    #[tokio::test]
+    async fn a_message_for_a_missing_exchange_stays_apart_once_it_is_found() {
+        let (_broker, client) = stage().await;
+        let publisher = client.publisher();
+        let bad = Publication::new("missing", "", numbered(0)).unwrap();
+        let mut failures = Vec::new();
+        for new in [20, 20, 20, 20, 0, 20, 20] {
+            let batch = [vec![bad.clone()], work(new)].concat();
+            let outcomes = publish(Way::Batch, &publisher, batch).await;
+            failures.push(outcomes.iter().filter(|outcome| outcome.is_err()).count());
+        }
+        assert_eq!(failures[2..], [1; 5]);
+    }
+
     /// All failures go to one exchange, but the broker refuses only one key.
     #[tokio::test]
     async fn gets_past_a_forbidden_key_on_v4_3() {

@@ -42,8 +42,8 @@ const MAX_PASSES: usize = 8;
 /// each batch. If all failures go to one exchange that is missing or forbidden, they keep their order.
 ///
 /// **To repeat a list from its first failure on, use the batch of an ordered publisher.** It finds
-/// the refused message by itself, and stops there. Any other batch goes on past that message when
-/// it is repeated, so the messages behind it would be stored again each time.
+/// the refused message by itself, and stores none behind it, though earlier ones can arrive again.
+/// Any other batch goes on past that message when it is repeated, and stores the rest each time.
 ///
 /// ```no_run
 /// # async fn example(client: amqp_client::Client) {
@@ -137,7 +137,7 @@ impl Batch {
             results.push(record.end(id, result.map_err(|failure| *failure)));
         }
         if only_one_exchange_fails(&results) {
-            return results;
+            suspects.retain(|(_, earlier)| earlier.is_some());
         }
         let search: &mut Search = &mut publisher.queue.search.lock();
         let together: usize = suspects.len().min(options.confirm.max_in_flight);
@@ -156,7 +156,7 @@ impl Batch {
 }
 
 /// Whether all failures go to an exchange that the broker has refused. No valid message is then
-/// stuck behind a bad one, and a search would only reorder them once the exchange is there.
+/// stuck behind a bad one, and a new search would only reorder them once the exchange is there.
 fn only_one_exchange_fails(results: &[Result<Published, PublishFailure>]) -> bool {
     let mut failures = results.iter().filter_map(|result| result.as_ref().err());
     let names_exchange = |failure: &&PublishFailure| {
