@@ -107,8 +107,8 @@ impl Server {
     /// [during an outage](crate::guide::running#a-stop-during-the-start).
     ///
     /// # Errors
-    /// An option is invalid, the queue is missing and cannot be declared, it cannot be consumed from, or the broker has
-    /// refused the consumer for [too long](crate::client::ClientOptions::give_up_consuming).
+    /// The start gets no connection in time, an option is invalid, the queue is missing and cannot be declared, it cannot be
+    /// consumed from, or the broker has refused the consumer for [too long](crate::client::ClientOptions::give_up_consuming).
     ///
     /// # Cancel safety
     /// Dropping the future stops the handlers. The broker delivers their requests again.

@@ -117,15 +117,9 @@ impl Connections {
         self.state.wake();
     }
 
-    /// Waits until there is no connection, and an attempt to open one has failed.
-    pub(in crate::client) async fn unreachable(&self) {
-        loop {
-            let changed = self.state.changed();
-            if self.open_session().is_none() && self.last_failure().is_some() {
-                return;
-            }
-            changed.await;
-        }
+    /// Whether there is no connection, and the last attempt to open one has failed.
+    pub(in crate::client) fn is_unreachable(&self) -> bool {
+        self.open_session().is_none() && self.last_failure().is_some()
     }
 
     pub(in crate::client) fn last_failure(&self) -> Option<Arc<Error>> {

@@ -235,19 +235,17 @@ impl Worker {
 
     /// Handles messages until `stop` completes. The worker then takes no more messages, and this method returns once
     /// the running handlers have finished and the consumer has ended. The
-    /// [guide](crate::guide::consuming#how-a-consumer-ends) says when other consumers take over.
-    ///
-    /// `stop` is first polled after the worker's queues are declared, or
-    /// [during an outage](crate::guide::running#a-stop-during-the-start).
+    /// [guide](crate::guide::consuming#how-a-consumer-ends) says when other consumers take over. `stop` is first polled
+    /// after the worker's queues are declared, or [during an outage](crate::guide::running#a-stop-during-the-start).
     ///
     /// `Ok` does not prove that the last acks have arrived. If the connection was lost, or the
     /// broker did not answer within the close deadline, those messages can be delivered again.
     ///
     /// # Errors
-    /// Fails if an option is invalid, if the queue is missing, server-named or cannot be consumed from, if a queue for
-    /// failed messages is missing and cannot be declared, or if the broker has refused the consumer for
-    /// [too long](crate::client::ClientOptions::give_up_consuming). A queue for failed messages that
-    /// is [only down](crate::guide::clusters#workers) is no error.
+    /// Fails if the start gets no connection in time, if an option is invalid, if the queue is missing, server-named or
+    /// cannot be consumed from, if a queue for failed messages is missing and cannot be declared, or if the broker has
+    /// refused the consumer for [too long](crate::client::ClientOptions::give_up_consuming). A queue for failed messages
+    /// that is [only down](crate::guide::clusters#workers) is no error.
     ///
     /// # Cancel safety
     /// Dropping the future stops the handlers. The broker redelivers the messages that were being handled.

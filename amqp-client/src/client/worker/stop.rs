@@ -16,7 +16,7 @@ use crate::client::session::connections::Connections;
 /// Runs `start`, and returns its result with what is left of `stop`. Returns `None` if `stop`
 /// completes while the broker cannot be reached.
 ///
-/// Without an outage `stop` is not polled, because it may use the queues that `start` declares.
+/// At other times `stop` is not polled, because it may use the queues that `start` declares.
 pub(in crate::client) async fn start_unless_stopped<T>(
     connections: &Connections,
     start: impl Future<Output = T>,
@@ -25,16 +25,24 @@ pub(in crate::client) async fn start_unless_stopped<T>(
     let mut stop = Box::pin(stop);
     let mut has_stopped: bool = false;
     let stopped_in_outage = async {
-        connections.unreachable().await;
-        has_stopped = poll_fn(|cx| Poll::Ready(stop.as_mut().poll(cx).is_ready())).await;
-        // With a stop that is ready at once, the program wants nothing but the queues.
-        if has_stopped {
-            return pending().await;
+        let mut was_pending: bool = false;
+        while !has_stopped {
+            let polling = poll_fn(|cx| {
+                let poll: Poll<()> = stop.as_mut().poll(cx);
+                was_pending |= poll.is_pending();
+                poll
+            });
+            let changed = connections.state.changed();
+            tokio::select! {
+                biased;
+                () = changed => {}
+                () = polling, if connections.is_unreachable() => has_stopped = true,
+            }
         }
-        stop.as_mut().await;
-        has_stopped = true;
-        // If the broker is back by now, the start may finish.
-        connections.unreachable().await;
+        // With a stop that is ready at once, the program wants nothing but the queues.
+        if !was_pending {
+            pending().await
+        }
     };
     let started: T = tokio::select! {
         biased;

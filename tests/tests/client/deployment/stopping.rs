@@ -199,10 +199,12 @@ async fn a_stop_ends_a_start_during_an_outage_unless_it_is_ready_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_can_use_the_queue_of_a_server_that_starts_during_an_outage() {
+async fn a_stop_can_use_the_queues_of_a_start_during_an_outage() {
     let ask = async |client: &Client| {
         let requester = client.requester();
         drop(requester.request("sums", message("0")).await.unwrap());
     };
     assert_eq!(start_in_outage("server", ask).await, (10, true));
+    let look = async |client: &Client| assert!(client.get("work.parked").await.unwrap().is_none());
+    assert_eq!(start_in_outage("worker", look).await, (10, true));
 }
