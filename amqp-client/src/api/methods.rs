@@ -61,8 +61,8 @@ impl<M> Channel<M> {
     /// Fewer settlements cause the pause if they add up to 32 with the unconfirmed publishes to
     /// their queue. Publishes through a named exchange count only if the queue is declared as a
     /// quorum queue, which may be done passively. Otherwise acks behind many such publishes can be
-    /// lost despite a flush. If somebody replaces a classic queue, it causes the pause too, until
-    /// you declare it again and then start a new consumer.
+    /// lost despite a flush. A queue that somebody has replaced can cause the pause whatever its
+    /// type, until you declare it again and then start a new consumer.
     ///
     /// Before RabbitMQ 3.13, publishes without confirms to a quorum queue can be lost even after
     /// this call has succeeded.
@@ -368,7 +368,7 @@ impl<M> Channel<M> {
     /// Gets one message from a queue (basic.get), or `None` if the queue is empty.
     ///
     /// **Declare a quorum queue with its type first**, if only passively. Otherwise a flush or close
-    /// may not [pause](crate::guide::channels#the-pause-for-quorum-queues) for the acks, and lose them.
+    /// may not [pause](crate::guide::channels#the-pause-for-quorum-queues) for the acks, so messages come back.
     ///
     /// # Errors
     /// The server reports 404 if the queue does not exist. With a stream, RabbitMQ closes the connection (540).

@@ -85,7 +85,7 @@ impl QueueDeclare {
         self
     }
 
-    /// Only checks that the queue exists. The other options are ignored.
+    /// Only checks that the queue exists. The broker ignores the other options, but the client notes a quorum type.
     pub fn passive(mut self) -> Self {
         self.method.passive = true;
         self

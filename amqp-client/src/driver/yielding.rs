@@ -6,18 +6,19 @@
 //!
 //! A program can notice a yield: `select!` takes another branch, a publish can be overtaken, and a
 //! `timeout` around the call can fire if other tasks use the thread meanwhile. So a call yields only
-//! if the connection's task is overdue. Left alone, that task runs twice in each heartbeat interval.
+//! if the connection's task is overdue: it has not run for 3/4 of the heartbeat interval, or for a
+//! whole one if the call publishes. Left alone, that task runs twice in each interval.
 //!
 //! # How long a call yields
 //! The call hands the runtime a probe, which comes back once the runtime has polled its sockets and
-//! timers. Until then the call wakes itself and returns `Pending`, at most [`MAX_POLLS`] times. If
-//! the probe is still out, the call gives up and goes on, and the next yield is due after [`REST`].
+//! timers, or at once outside of tokio. Until then the call wakes itself and returns `Pending`. After
+//! [`MAX_POLLS`] polls it gives up, and calls with its [`Patience`] do not yield for [`REST`].
 //!
 //! # How often a call checks
-//! Reading the clock costs a tenth of a publish, so a thread leaves calls unchecked while its checks
-//! follow each other within [`QUICK`]. The gap grows as 0, 1, 3, 7 and then 12 to 15 calls, and falls
-//! back to 0 after a slow check or a yield. With a gap above 7, only every fourth quick check takes
-//! the connection's lock. A loop that turns slow can thus make 15 slow calls before it is noticed.
+//! A check reads the clock, which costs a tenth of a publish. So a thread leaves a gap of unchecked
+//! calls while its checks are [`QUICK`]. The gap grows as 0, 1, 3, 7 and then 12 to 15 calls, and is
+//! 0 again after a slow check or a yield. With a gap above 7, only every fourth quick check looks at
+//! the connection. A loop that turns slow is thus noticed within 300 ms and 16 more calls.
 
 use std::borrow::Borrow;
 use std::cell::Cell;
@@ -33,8 +34,8 @@ use super::state::{Shared, Turns};
 const MAX_POLLS: u8 = u8::MAX;
 
 /// How long calls go on without yielding after one has given up. If another executor blocks the
-/// runtime's thread, each yield is in vain, and the rest keeps their cost low. But if the probe was
-/// only with another busy worker thread, a long rest would let the heartbeats be missed.
+/// runtime's thread, each yield is in vain, and resting keeps their cost low. But if the probe was
+/// only with another busy worker thread, resting for long would let the heartbeats be missed.
 const REST: Duration = Duration::from_millis(10);
 
 /// A check is quick if it comes within this time of the thread's last one.
@@ -79,6 +80,7 @@ impl Yielding {
         patience: Patience,
         connection: impl FnOnce() -> Option<S>,
     ) -> Poll<()> {
+        // The subtraction overflows when no unchecked call is left.
         let (left, is_due): (u8, bool) = UNCHECKED.get().overflowing_sub(1);
         if !is_due {
             UNCHECKED.set(left);

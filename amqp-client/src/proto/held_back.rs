@@ -194,7 +194,7 @@ impl HeldBack {
         let Some(commands) = self.commands(queue) else {
             return;
         };
-        // So many publishes hold back the settlements by themselves, and the request overtakes both.
+        // So many publishes hold back the settlements by themselves, so the request overtakes those.
         if commands.is_quorum && commands.publishes(routed, unconfirmed) >= MAX_PENDING {
             return;
         }

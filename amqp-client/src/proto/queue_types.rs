@@ -1,8 +1,7 @@
 //! What the declarations of a connection tell about the types of its queues.
 //!
-//! A type is forgotten when the connection deletes the queue. Somebody else can replace a queue
-//! too, so its type is in doubt once a call has found it missing, or the server has cancelled a
-//! consumer.
+//! A type is forgotten when the connection deletes the queue. Others can replace a queue too, so its
+//! type is in doubt once a call has found it missing, or the server has cancelled a consumer.
 
 use std::collections::BTreeMap;
 

@@ -10,7 +10,7 @@ use super::{Shared, State};
 
 #[derive(Default)]
 pub(in crate::driver) struct Turns {
-    /// When the task has last run. A call that gives up yielding moves this time forward a little.
+    /// When the task has last run. A call that gives up yielding sets a later time, to get a rest.
     pub(in crate::driver) of_task: Option<Instant>,
     /// How many probes have come back.
     of_runtime: u8,
