@@ -35,6 +35,7 @@ pub struct Deviation {
     /// The check's name.
     pub check: String,
     /// What the broker does instead: what the report says was found. Several where it is up to timing.
+    /// With `passes` among them, the check may pass too.
     #[serde(deserialize_with = "one_or_several")]
     pub instead: Vec<String>,
     /// Why, since when, or what it means.

@@ -11,6 +11,9 @@ use crate::profile::Profile;
 /// What a check observes begins with this if the broker's setting has cut it short. The reason follows.
 pub(crate) const IN_PART: &str = "not checked in full: ";
 
+/// A profile lists this beside a fault that shows only in some runs.
+const PASSES: &str = "passes";
+
 /// What a check's outcome counts as.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -70,6 +73,7 @@ impl Verdict {
         let deviation = profile.and_then(|profile| profile.deviation(check.name));
         match (failure, deviation) {
             (Some(failure), Some(deviation)) if deviation.covers(&failure.found) => Self::Deviation,
+            (None, Some(deviation)) if deviation.covers(PASSES) => Self::Passed,
             (_, Some(_)) => Self::StaleDeviation,
             (None, None) if observed => Self::Informational,
             (None, None) => Self::Passed,

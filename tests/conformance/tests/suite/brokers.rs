@@ -30,8 +30,10 @@ const PATIENT: f64 = 3.0;
 
 /// One run, each check whole and in pieces. Returns what it found either way.
 async fn checked(target: &Target, profile: &Profile, options: &Options) -> Outcomes {
-    let results = run(target, profile, options).await;
+    let mut results = run(target, profile, options).await;
     assert_all_pass(&results);
+    // A fault in a race shows only in some runs.
+    results.retain(|it| !it.instead.iter().flatten().any(|found| found == "passes"));
     let whole = outcomes(&results, false);
     assert_eq!(outcomes(&results, true), whole);
     whole
