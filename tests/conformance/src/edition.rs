@@ -4,7 +4,7 @@
 //! A check that is added, or that may judge the same broker differently, needs a new edition.
 
 /// The edition of this program.
-pub(crate) const LATEST: u32 = 7;
+pub(crate) const LATEST: u32 = 8;
 /// The last edition whose profiles and results do not name it.
 pub(crate) const LAST_UNNAMED: u32 = 2;
 /// The first edition that tries an extension which the broker does not announce.

@@ -20,7 +20,7 @@ use crate::transcript::Transcript;
 use crate::watch::{Watch, broken};
 use crate::wire::Wire;
 
-/// How much a broker may send on one connection. No check asks for a tenth of it.
+/// How much a broker may send on one connection. The largest check asks for about 45 MiB.
 pub(crate) const INPUT_MAX_MIB: u64 = 64;
 
 /// What the context and the connections of one check write down while it runs. The runner has it too, so that it

@@ -90,6 +90,7 @@ mod properties;
 mod queue;
 mod queue_arguments;
 mod queue_types;
+mod races;
 mod routing;
 mod steps;
 mod tx;
@@ -123,6 +124,7 @@ pub fn all() -> Vec<Check> {
         queue::checks(),
         queue_arguments::checks(),
         queue_types::checks(),
+        races::checks(),
         routing::checks(),
         tx::checks(),
         xml_rules::checks(),

@@ -445,7 +445,7 @@ async fn newer_checks_fail_a_run_only_on_request() {
 
     // The way that the report names: the new profile has the old reasons and the latest edition.
     let adopted = &found.profile;
-    assert!(adopted.contains("\nedition = 7\n"), "{adopted}");
+    assert!(adopted.contains("\nedition = 8\n"), "{adopted}");
     assert!(adopted.contains("mine") && !adopted.contains("newer"));
     let again = run(&broker.url, Some(adopted), &asked).await;
     assert!(!again.exits(0).out.contains("checks are newer"));

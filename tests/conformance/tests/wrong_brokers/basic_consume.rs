@@ -65,6 +65,7 @@ fn consume() -> Vec<WrongBroker> {
         )
         .caught_by([
             "channel.close/unacked-come-back",
+            "queue.race/stalled-consumer-is-cut-off",
             "basic.consume/direct-reply-to-wants-no-ack",
         ]),
         wrong(

@@ -8,7 +8,7 @@ use amqp_tests::wrong::{
 pub(crate) fn brokers() -> Vec<WrongBroker> {
     vec![
         wrong("basic.publish/never-confirms", drops(MethodId::BASIC_ACK))
-            .caught_by(["basic.publish/confirmed-when-routed"]),
+            .caught_by(["basic.publish/confirmed-when-routed", "queue.race/publish"]),
         wrong(
             "basic.publish/confirms-the-next",
             rewrites(|it: &mut basic::Ack| {

@@ -32,6 +32,7 @@ mod properties;
 mod queue;
 mod queue_arguments;
 mod queue_types;
+mod races;
 mod routing;
 mod tx;
 mod xml_rules;
@@ -110,6 +111,7 @@ fn brokers() -> Vec<WrongBroker> {
         queue::brokers(),
         queue_arguments::brokers(),
         queue_types::brokers(),
+        races::brokers(),
         routing::brokers(),
         tx::brokers(),
         xml_rules::brokers(),

@@ -65,6 +65,8 @@ fn declarations() -> Vec<WrongBroker> {
             "queue.classic/purge-and-delete-count-the-ready",
             "queue.quorum/purge-and-delete-count-the-ready",
             "queue.stream/purge-refused",
+            "queue.classic/large-backlog",
+            "queue.quorum/large-backlog",
         ]),
     ]
 }
@@ -103,10 +105,27 @@ fn arguments() -> Vec<WrongBroker> {
         )
         .caught_by([
             "queue.classic/time-to-live-runs-during-a-delivery",
+            "queue.classic/timer-after-an-expiry",
+            "queue.classic/timer-after-a-requeue",
+            "queue.quorum/timer-after-an-expiry",
+            "queue.quorum/timer-after-a-requeue",
+            "queue.classic/timer-in-the-next-queue",
+            "queue.quorum/timer-in-the-next-queue",
             "queue.quorum/expires-deletes-an-unused-queue",
             "queue.quorum/message-ttl-dead-letters",
             "queue.quorum/message-ttl-zero-delivers-at-once",
             "queue.quorum/time-to-live-runs-during-a-delivery",
+        ]),
+        wrong(
+            "queue.types/expires-too-early",
+            declares_with("x-expires", 1000),
+        )
+        .caught_by([
+            "queue.classic/expires-anew-after-a-get",
+            "queue.classic/expires-anew-after-a-declaration",
+            "queue.classic/expires-anew-after-a-cancel",
+            "queue.classic/expires-anew-after-a-close",
+            "queue.quorum/expires-anew-after-a-cancel",
         ]),
         wrong(
             "queue.types/has-no-dead-letters",
@@ -209,6 +228,15 @@ fn messages() -> Vec<WrongBroker> {
         .caught_by([
             "queue.classic/expired-messages-wait-for-the-head",
             "queue.classic/requeued-keep-their-priority",
+            "queue.classic/timer-after-a-higher-priority",
+            "queue.classic/timer-after-a-get",
+            "queue.classic/timer-after-a-delivery",
+            "queue.classic/timer-after-a-drop",
+            "queue.classic/timer-after-a-purge",
+            "queue.quorum/timer-after-a-get",
+            "queue.quorum/timer-after-a-delivery",
+            "queue.quorum/timer-after-a-drop",
+            "queue.quorum/timer-after-a-purge",
             "queue.quorum/expiration-dead-letters",
             "queue.quorum/expired-messages-wait-for-the-head",
         ]),
@@ -228,6 +256,7 @@ fn messages() -> Vec<WrongBroker> {
             "queue.classic/cancel-keeps-the-unacknowledged",
             "queue.quorum/cancel-keeps-the-unacknowledged",
             "queue.quorum/delayed-retry-ends",
+            "queue.quorum/timer-of-each-retry",
         ]),
         wrong(
             "queue.types/nacks-one-of-many",
@@ -262,6 +291,7 @@ fn consumers() -> Vec<WrongBroker> {
             "queue.quorum/consumer-priority-is-a-number",
             "queue.quorum/stream-arguments-of-a-consumer-refused",
             "queue.stream/exclusive-consumer-ignored",
+            "queue.stream/large-backlog",
             "queue.stream/offset-before-the-start",
             "queue.stream/offset-beyond-the-end",
             "queue.stream/offset-header-is-the-servers",

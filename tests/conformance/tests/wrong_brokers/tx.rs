@@ -7,7 +7,8 @@ pub(crate) fn brokers() -> Vec<WrongBroker> {
         wrong("tx.select/never-answers", drops(MethodId::TX_SELECT_OK))
             .caught_by(["tx.select/answered", "tx.select/twice-is-fine"]),
         wrong("tx.commit/never-answers", drops(MethodId::TX_COMMIT_OK))
-            .caught_by(["tx.commit/empty", "tx.select/twice-is-fine"]),
+            .caught_by(["tx.commit/empty", "tx.select/twice-is-fine"])
+            .caught_by(["queue.race/commit"]),
         wrong(
             "tx.select/answers-and-does-nothing",
             answers(|_: tx::Select| tx::SelectOk {}),

@@ -13,14 +13,14 @@ pub(super) struct Message {
     pub(super) delivery_tag: u64,
     consumer: Option<ShortStr<'static>>,
     redelivered: bool,
-    headers: Table<'static>,
+    pub(super) headers: Table<'static>,
 }
 
 impl Message {
     fn new<M>(content: Content<M>, delivery_tag: u64, redelivered: bool) -> Self {
         let headers = content.properties.headers.unwrap_or_default();
         Self {
-            body: String::from_utf8_lossy(&content.body).into_owned(),
+            body: name_of(&content.body),
             delivery_tag,
             consumer: None,
             redelivered,
@@ -63,11 +63,31 @@ impl Message {
     }
 }
 
+/// The body of a message of `fill`. Each part of it tells which message it belongs to.
+pub(super) fn numbered(number: u64) -> Vec<u8> {
+    number.to_be_bytes().repeat(4096)
+}
+
+/// What a script calls a body. That of `fill` is its number, if it is intact.
+fn name_of(body: &[u8]) -> String {
+    match body.first_chunk().copied().map(u64::from_be_bytes) {
+        Some(number) if body == numbered(number) => number.to_string(),
+        _ if body.contains(&0) => "damaged".to_owned(),
+        _ => String::from_utf8_lossy(body).into_owned(),
+    }
+}
+
 /// The result of a step that reads messages.
 pub(super) fn list(shown: &[String]) -> String {
+    let number = |item: &str| item.parse::<u32>().ok().map(u64::from);
+    let follows = |a: &String, b: &String| number(a).is_some_and(|a| number(b) == Some(a + 1));
+    let runs = shown.chunk_by(follows).map(|run| match run {
+        [first, .., last] => format!("{first}..{last}"),
+        _ => run.concat(),
+    });
     match shown {
         [] => NOTHING.to_owned(),
-        _ => shown.join(", "),
+        _ => runs.collect::<Vec<_>>().join(", "),
     }
 }
 

@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 
 use serde::Deserialize;
 
-use crate::check::Builder;
+use crate::check::{Builder, DEADLINE};
 use crate::edition::Change;
 use crate::harm::Harm;
 use crate::{Check, check};
@@ -20,13 +20,15 @@ use script::Script;
 /// The first edition that had scripts.
 const FIRST_EDITION: u32 = 2;
 
-const SUBJECTS: [&str; 6] = [
+const SUBJECTS: [&str; 8] = [
     include_str!("consumers.toml"),
     include_str!("declaring.toml"),
+    include_str!("large.toml"),
     include_str!("limits.toml"),
     include_str!("order.toml"),
     include_str!("redelivery.toml"),
     include_str!("streams.toml"),
+    include_str!("timers.toml"),
 ];
 
 #[derive(Deserialize)]
@@ -48,6 +50,8 @@ struct Entry {
     since: Option<u32>,
     /// The last edition in which it may judge a broker differently than before.
     changed: Option<u32>,
+    /// In seconds, if the script needs longer than most checks.
+    deadline: Option<u64>,
     steps: Script,
 }
 
@@ -94,6 +98,7 @@ pub(super) fn checks() -> Vec<Check> {
             .rabbitmq(&case.entry.document, &case.entry.rule)
             .sends(&case.sends)
             .expects(&case.expects)
+            .deadline(case.entry.deadline.unwrap_or(DEADLINE.as_secs()))
             .changed(case.change.as_slice())
             .since(case.entry.since.unwrap_or(FIRST_EDITION));
         if let Some(harm) = case.entry.harm {

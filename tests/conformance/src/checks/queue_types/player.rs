@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use amqp_codec::{Method, MethodFields, OwnedMethod, ShortStr, basic, channel, connection, queue};
+use amqp_codec::{
+    Method, MethodFields, OwnedMethod, ShortStr, basic, channel, connection, exchange, queue,
+};
 use tokio::time::{Instant, sleep};
 
 use super::message::{self, Message};
@@ -11,7 +13,7 @@ use super::script::{NOTHING, OK, Script, Step, Verb};
 use crate::checks::steps::{dead_end, defaults_to_quorum, lacks_rights, unless_none_is_transient};
 use crate::connection::Confirm;
 use crate::event::{Event, SILENCE};
-use crate::{Connection, Context, Failure, verify};
+use crate::{Connection, Context, Failure, ensure, verify};
 
 /// The channel of all steps but `publish` and `dead`.
 const MAIN: u16 = 1;
@@ -22,6 +24,8 @@ const DEAD_LETTERS: u16 = 3;
 const BOUNCES: usize = 25;
 /// How long `time-out` waits. RabbitMQ 4.0 looks for timeouts once a minute by default.
 const TIME_OUT: Duration = Duration::from_secs(2);
+/// How long `gone` waits. A quorum queue looks at its `x-expires` only every five seconds.
+const EXPIRY: Duration = Duration::from_secs(15);
 /// The pause before a queue is asked again.
 const AGAIN: Duration = Duration::from_millis(10);
 
@@ -38,7 +42,9 @@ pub(super) async fn play(cx: &Context, kind: &str, script: &Script) -> Result<()
                 break;
             }
             // These have channels of their own, on which no script expects an error.
-            Err(failure) if matches!(step.verb, Verb::Publish | Verb::Dead) => return Err(failure),
+            Err(failure) if matches!(step.verb, Verb::Publish | Verb::Fill | Verb::Dead) => {
+                return Err(failure);
+            }
             Err(failure) => {
                 player.recover_from(&failure, step.verb).await?;
                 (failure.found.clone(), Some(failure))
@@ -92,10 +98,16 @@ struct Player<'a> {
     dead: Option<ShortStr<'static>>,
     /// The number of the last publish. The publisher's channel is open if there was one.
     published: u64,
+    /// The auto-delete exchange of the step `watch`.
+    watched: ShortStr<'static>,
+    /// When the step `clock` was played.
+    clock: Instant,
     /// Deliveries that came before a step asked for them.
     inbox: VecDeque<Message>,
     /// The last delivery tag of each body.
     tags: BTreeMap<String, u64>,
+    /// The offset of each body in its stream. RabbitMQ skips one where a segment begins.
+    offsets: BTreeMap<String, i64>,
 }
 
 type Outcome = Result<String, Failure>;
@@ -113,8 +125,11 @@ impl<'a> Player<'a> {
             queue,
             dead: None,
             published: 0,
+            watched: ShortStr::default(),
+            clock: Instant::now(),
             inbox: VecDeque::new(),
             tags: BTreeMap::new(),
+            offsets: BTreeMap::new(),
         })
     }
 
@@ -167,6 +182,14 @@ impl<'a> Player<'a> {
             Verb::Purge => return self.purge().await,
             Verb::Delete => return self.delete(step).await,
             Verb::TimeOut => return self.time_out().await,
+            Verb::Gone => return self.gone().await,
+            Verb::Took if self.clock.elapsed() < Duration::from_millis(step.first()?) => {
+                return Ok("less".to_owned());
+            }
+            Verb::Took => {}
+            Verb::Clock => self.clock = Instant::now(),
+            Verb::Watch => self.watch().await?,
+            Verb::Fill => self.fill(step).await?,
             Verb::Declare | Verb::Redeclare => self.declare(step).await?,
             Verb::Qos => self.qos(step).await?,
             Verb::Consume => self.consume(step).await?,
@@ -220,6 +243,7 @@ impl<'a> Player<'a> {
 /// Queues.
 impl Player<'_> {
     async fn declare(&mut self, step: &Step) -> Result<(), Failure> {
+        let before: ShortStr<'static> = self.queue.clone();
         if step.verb == Verb::Declare {
             self.queue = self.cx.queue(self.kind);
         }
@@ -234,8 +258,11 @@ impl Player<'_> {
         if !step.has("untyped") {
             declare.arguments.insert("x-queue-type", self.kind)?;
         }
-        if step.has("dead-letters") {
-            let dead = self.dead_letter_queue().await?;
+        if step.has("dead-letters") || step.has("chained") {
+            let dead = match step.has("chained") {
+                true => before,
+                false => self.dead_letter_queue().await?,
+            };
             let arguments = &mut declare.arguments;
             arguments.insert("x-dead-letter-exchange", "")?;
             arguments.insert("x-dead-letter-routing-key", dead)?;
@@ -284,6 +311,34 @@ impl Player<'_> {
         }
     }
 
+    /// Asks for the exchange that goes with the queue: to ask for the queue would be a use of it.
+    async fn gone(&mut self) -> Outcome {
+        let deadline = Instant::now() + self.cx.scaled(EXPIRY);
+        while Instant::now() < deadline {
+            self.declare_watched(true).await?;
+            sleep(5 * AGAIN).await;
+        }
+        Ok("still there".to_owned())
+    }
+
+    async fn declare_watched(&mut self, passive: bool) -> Result<(), Failure> {
+        let declare = exchange::Declare {
+            exchange: self.watched.clone(),
+            kind: ShortStr::from_static("direct"),
+            passive,
+            auto_delete: true,
+            ..Default::default()
+        };
+        self.call::<exchange::DeclareOk>(declare).await.map(drop)
+    }
+
+    async fn watch(&mut self) -> Result<(), Failure> {
+        self.watched = self.cx.exchange("watched");
+        self.declare_watched(false).await?;
+        let (queue, exchange) = (&self.queue, &self.watched);
+        self.client.bind_queue(MAIN, queue, exchange, "").await
+    }
+
     async fn purge(&mut self) -> Outcome {
         let purge = queue::Purge {
             queue: self.queue.clone(),
@@ -307,12 +362,29 @@ impl Player<'_> {
 
 /// Messages.
 impl Player<'_> {
-    async fn publish(&mut self, step: &Step) -> Outcome {
-        let (client, properties) = (&mut self.client, message::properties(step)?);
+    async fn open_publisher(&mut self) -> Result<(), Failure> {
         if self.published == 0 {
-            client.open_channel(PUBLISHER).await?;
-            client.confirm_select(PUBLISHER).await?;
+            self.client.open_channel(PUBLISHER).await?;
+            self.client.confirm_select(PUBLISHER).await?;
         }
+        Ok(())
+    }
+
+    async fn fill(&mut self, step: &Step) -> Result<(), Failure> {
+        self.open_publisher().await?;
+        let (client, first) = (&mut self.client, self.published);
+        self.published += step.first::<u64>()?;
+        for body in (first..self.published).map(message::numbered) {
+            client.publish(PUBLISHER, "", &self.queue, body).await?;
+        }
+        let confirms = client.expect_confirms_after(PUBLISHER, first, self.published);
+        let answers: Vec<Confirm> = confirms.await?.into_values().collect();
+        ensure(!answers.contains(&Confirm::Nack), "acks", "basic.nack")
+    }
+
+    async fn publish(&mut self, step: &Step) -> Outcome {
+        self.open_publisher().await?;
+        let (client, properties) = (&mut self.client, message::properties(step)?);
         let mut nacked = Vec::new();
         for body in &step.words {
             let publish = basic::Publish {
@@ -366,6 +438,9 @@ impl Player<'_> {
     /// Remembers the message's tag for a later settlement.
     fn show(&mut self, message: Message, step: &Step) -> String {
         let shown = message.show(step);
+        if let Some(offset) = message.headers.get_i64("x-stream-offset") {
+            self.offsets.insert(message.body.clone(), offset);
+        }
         self.tags.insert(message.body, message.delivery_tag);
         shown
     }
@@ -482,7 +557,7 @@ impl Player<'_> {
     }
 
     async fn consume(&mut self, step: &Step) -> Result<(), Failure> {
-        let consume = basic::Consume {
+        let mut consume = basic::Consume {
             queue: self.queue.clone(),
             consumer_tag: ShortStr::try_from(step.first::<String>()?)?,
             exclusive: step.has("exclusive"),
@@ -490,6 +565,9 @@ impl Player<'_> {
             arguments: step.arguments.clone(),
             ..Default::default()
         };
+        if let Some(offset) = step.words.get(1).and_then(|body| self.offsets.get(body)) {
+            consume.arguments.insert("x-stream-offset", *offset)?;
+        }
         self.call::<basic::ConsumeOk>(consume).await?;
         // Quorum queues and streams answer before the consumer is in place.
         self.ask().await.map(drop)

@@ -5,6 +5,7 @@
 //! | `declare FLAGS ARGUMENTS` | declares a new durable queue of the check's type; later steps use it | |
 //! | `redeclare FLAGS ARGUMENTS` | declares the same queue again | |
 //! | `publish BODIES PROPERTIES` | publishes on a channel of its own, and waits for each confirm | `nacks c d` |
+//! | `fill COUNT` | publishes so many messages of 32 KiB, numbered from 0 on through the script | |
 //! | `get FIELDS` | basic.get, to be acknowledged | a message, or `nothing` |
 //! | `drain FIELDS` | basic.get with no-ack until the queue is empty | messages |
 //! | `qos COUNT [global]`, `consume TAG [exclusive] [no-ack] ARGUMENTS`, `cancel TAG`, `recover` | that method | |
@@ -16,19 +17,25 @@
 //! | `ready`, `consumers` | asks until the queue reports the expected number | the number |
 //! | `purge`, `delete [if-empty] [if-unused]` | that method | the number of messages |
 //! | `wait MILLISECONDS` | sends nothing for that long | |
+//! | `clock`, `took MILLISECONDS` | starts a clock; at least so long must have passed on it | `less` |
+//! | `watch`, `gone` | binds the queue to an auto-delete exchange; asks for that until it has gone with the queue | `still there` |
 //! | `time-out` | waits for a consumer timeout; without one the check ends as informational | the broker's method |
 //!
 //! - The flags of a declaration are `transient`, `exclusive`, `auto-delete`, `unnamed`, `untyped` (no `x-queue-type`),
-//!   `dead-letters` (they go to where `dead` reads them) and `dead-end` (they go to an exchange without bindings).
+//!   `dead-letters` (they go to where `dead` reads them), `dead-end` (they go to an exchange without bindings) and
+//!   `chained` (they go to the queue that was declared before).
 //! - An argument is `KEY=VALUE`. A value is an integer, `true`, `false`, `@SECONDS` for a timestamp, `[a,b]` for an
 //!   array of strings, or a string, in quotes if it looks like one of the others.
+//! - `consume TAG BODY` reads a stream from the offset at which that message was received.
 //! - Properties are `priority=N` and `expiration=N`. Any other key is a header.
 //! - A message is its body and those of the named fields that it has: `consumer`, `redelivered`, `reason` (of its last
-//!   death), or a header. Messages are separated by commas.
-//! - A step other than `publish` and `dead` may result in `channel.close CODE` or `connection.close CODE`. The script
+//!   death), or a header. Messages are separated by commas. `3..5` stands for the numbered messages 3, 4 and 5.
+//! - A step other than `publish`, `fill` and `dead` may result in `channel.close CODE` or `connection.close CODE`. The script
 //!   goes on with a new channel or connection: at its next `declare`, if it did not expect the error.
 //!
 //! Quorum queues apply a settlement later. `get` and `drain` come after it; otherwise wait with `ready` or `receive`.
+
+use std::ops::RangeInclusive;
 
 use amqp_codec::{Array, Table, Value};
 use serde::Deserialize;
@@ -61,6 +68,7 @@ pub(super) enum Verb {
     Declare,
     Redeclare,
     Publish,
+    Fill,
     Get,
     Drain,
     Qos,
@@ -79,6 +87,10 @@ pub(super) enum Verb {
     Purge,
     Delete,
     Wait,
+    Clock,
+    Took,
+    Watch,
+    Gone,
     TimeOut,
 }
 
@@ -147,9 +159,18 @@ impl Step {
     pub(super) fn messages(&self) -> usize {
         match self.expected.as_str() {
             NOTHING => 0,
-            list => list.split(", ").count(),
+            list => list
+                .split(", ")
+                .map(|item| range(item).map_or(1, Iterator::count))
+                .sum(),
         }
     }
+}
+
+/// The numbers of the messages that `3..5` or `3` stands for.
+fn range(item: &str) -> Option<RangeInclusive<u64>> {
+    let (first, last) = item.split_once("..").unwrap_or((item, item));
+    Some(first.parse().ok()?..=last.parse().ok()?)
 }
 
 fn parse_value(text: &str) -> Result<Value<'static>, Box<dyn std::error::Error>> {
