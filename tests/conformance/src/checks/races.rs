@@ -54,7 +54,7 @@ struct Round {
 }
 
 pub(super) fn checks() -> Vec<Check> {
-    let race = |name: &'static str| check(name).since(8).harm(Harm::Valid).deadline(180);
+    let race = |name: &'static str| check(name).since(8).harm(Harm::Valid);
     vec![
         race("queue.race/get")
             .must(Spec("basic.get.queue"), "a get from a queue that is ending is answered, or refused with 404")

@@ -111,6 +111,7 @@ fn arguments() -> Vec<WrongBroker> {
             "queue.quorum/timer-after-a-requeue",
             "queue.classic/timer-in-the-next-queue",
             "queue.quorum/timer-in-the-next-queue",
+            "queue.quorum/expires-anew-after-a-cancel",
             "queue.quorum/expires-deletes-an-unused-queue",
             "queue.quorum/message-ttl-dead-letters",
             "queue.quorum/message-ttl-zero-delivers-at-once",
@@ -125,7 +126,6 @@ fn arguments() -> Vec<WrongBroker> {
             "queue.classic/expires-anew-after-a-declaration",
             "queue.classic/expires-anew-after-a-cancel",
             "queue.classic/expires-anew-after-a-close",
-            "queue.quorum/expires-anew-after-a-cancel",
         ]),
         wrong(
             "queue.types/has-no-dead-letters",

@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 
 use serde::Deserialize;
 
-use crate::check::{Builder, DEADLINE};
+use crate::check::Builder;
 use crate::edition::Change;
 use crate::harm::Harm;
 use crate::{Check, check};
@@ -50,8 +50,6 @@ struct Entry {
     since: Option<u32>,
     /// The last edition in which it may judge a broker differently than before.
     changed: Option<u32>,
-    /// In seconds, if the script needs longer than most checks.
-    deadline: Option<u64>,
     steps: Script,
 }
 
@@ -98,7 +96,6 @@ pub(super) fn checks() -> Vec<Check> {
             .rabbitmq(&case.entry.document, &case.entry.rule)
             .sends(&case.sends)
             .expects(&case.expects)
-            .deadline(case.entry.deadline.unwrap_or(DEADLINE.as_secs()))
             .changed(case.change.as_slice())
             .since(case.entry.since.unwrap_or(FIRST_EDITION));
         if let Some(harm) = case.entry.harm {

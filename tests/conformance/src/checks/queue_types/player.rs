@@ -207,6 +207,8 @@ impl<'a> Player<'a> {
 
     /// The next event on the main channel; `None` for a delivery, which goes to the inbox.
     async fn next(&mut self) -> Result<Option<Event>, Failure> {
+        // A backlog in the buffer must not hold up the other checks, which share the thread.
+        tokio::task::coop::consume_budget().await;
         let event = self.client.next_on(MAIN).await;
         let Some(deliver) = event.typed::<basic::Deliver>() else {
             return Ok(Some(event));
