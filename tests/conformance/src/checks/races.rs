@@ -168,6 +168,10 @@ async fn successor_stays(cx: &Context, ends: [End; 2]) -> Outcome {
         client.publish(1, exchange, queue, "body").await?;
         client.expect_kept_delivery(1).await?;
         cancel(&mut client, "successor").await?;
+        // An exclusive queue can outlast its connection for a moment, and lock out the teardown.
+        if round.declaration().exclusive {
+            round.delete_queue(&mut client).await?;
+        }
     }
     Ok(())
 }
@@ -224,14 +228,7 @@ impl Round {
 
     async fn end_queue(&self, mut owner: Connection) -> Outcome {
         match self.end {
-            End::Delete => {
-                let delete = queue::Delete {
-                    queue: self.queue.clone(),
-                    ..Default::default()
-                };
-                owner.send(1, delete).await?;
-                expect_answer(&mut owner, &[MethodId::QUEUE_DELETE_OK]).await?;
-            }
+            End::Delete => self.delete_queue(&mut owner).await?,
             End::CancelLastConsumer => cancel(&mut owner, "last").await?,
             End::CloseExclusive => {}
             End::CutLastConsumer | End::CutExclusive => {
@@ -240,6 +237,15 @@ impl Round {
             }
         }
         owner.close().await
+    }
+
+    async fn delete_queue(&self, client: &mut Connection) -> Outcome {
+        let delete = queue::Delete {
+            queue: self.queue.clone(),
+            ..Default::default()
+        };
+        client.send(1, delete).await?;
+        expect_answer(client, &[MethodId::QUEUE_DELETE_OK]).await
     }
 
     /// Declares the queue and consumes from it. Begins again while the old queue is in the way.
