@@ -161,7 +161,8 @@ impl Subject<'_> {
         let reason = match arguments.get("x-queue-type").unwrap_or(Value::Void) {
             Value::LongStr(name) => {
                 let mut types = self.version.queue_types().iter();
-                match types.find(|rules| name == rules.name) {
+                let is_first = name.is_empty() && self.version.rules().takes_empty_type;
+                match types.find(|rules| is_first || name == rules.name) {
                     Some(rules) => return Ok(rules),
                     None => format!("\"unsupported queue type '{name}'\""),
                 }

@@ -51,6 +51,11 @@ impl Bindings {
         }
     }
 
+    pub(super) fn contains(&self, entry: &(Name, Destination), arguments: &Table<'_>) -> bool {
+        let mut same = self.0.get(entry).into_iter().flatten();
+        same.any(|binding| binding.arguments.eq_as_map(arguments))
+    }
+
     /// Removes a binding. Returns whether it was the last one with this key and destination.
     pub(super) fn remove(&mut self, entry: &(Name, Destination), arguments: &Table<'_>) -> bool {
         let Some(same) = self.0.get_mut(entry) else {

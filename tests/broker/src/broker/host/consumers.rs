@@ -52,6 +52,15 @@ pub(super) struct Load {
     is_stuck: bool,
 }
 
+impl Load {
+    pub(super) fn holding(held: usize) -> Self {
+        Self {
+            held,
+            ..Self::default()
+        }
+    }
+}
+
 impl<S> Consumer<S> {
     pub(super) fn has_room(&self) -> bool {
         let load = &self.load;

@@ -7,7 +7,7 @@ use amqp_codec::{ReplyCode, Value, basic};
 use super::super::access::Right;
 use super::super::refusal::Refusal;
 use super::arguments::{Subject, age, is_offset};
-use super::consumers::{Consumer, Load, Tag};
+use super::consumers::{Consumer, Tag};
 use super::queue::{Got, Queue};
 use super::rules::{Offsets, Turns};
 use super::{Client, Held, Origin, QueueId, Settlement, Subscriber, VirtualHost, replies};
@@ -51,11 +51,8 @@ impl<S: Subscriber> VirtualHost<S> {
                 .map(Duration::from_millis);
             let timeout =
                 timeout.filter(|_| rules.consumer_arguments.contains(&"x-consumer-timeout"));
-            let holder = queue.holder(
-                origin,
-                Tag::Consumer(consume.consumer_tag.clone().into_owned()),
-                timeout,
-            );
+            let tag = Tag::Consumer(consume.consumer_tag.clone().into_owned());
+            let (holder, load) = queue.new_consumer(origin, tag, timeout);
             queue.consumers.add(Consumer {
                 to,
                 holder,
@@ -69,7 +66,7 @@ impl<S: Subscriber> VirtualHost<S> {
                     (limit, _) => limit.into(),
                 },
                 cursor: queue.log.cursor(consume, now, unix_time),
-                load: Load::default(),
+                load,
             });
         }
         Ok(id)

@@ -84,7 +84,13 @@ impl Exchange {
         version: Version,
     ) -> Result<Self, Refusal> {
         let kind = Kind::from_name(&declare.kind, version).ok_or_else(|| {
-            Refusal::precondition(format!("unknown exchange type '{}'", declare.kind))
+            // RabbitMQ says "invalid" of any word that Erlang knows. It always knows the empty one.
+            let word: &str = if declare.kind.is_empty() {
+                "invalid"
+            } else {
+                "unknown"
+            };
+            Refusal::precondition(format!("{word} exchange type '{}'", declare.kind))
         })?;
         let alternate = match declare.arguments.get("alternate-exchange") {
             None => None,

@@ -8,7 +8,7 @@ use super::bindings::Destination;
 use super::exchange::{Exchange, Kind};
 use super::name::{Name, cleaned};
 use super::rules::Rules;
-use super::{Client, Subscriber, VirtualHost};
+use super::{Client, QueueId, Subscriber, VirtualHost};
 
 impl<S: Subscriber> VirtualHost<S> {
     /// Answers exchange.declare.
@@ -156,11 +156,17 @@ impl<S: Subscriber> VirtualHost<S> {
         if adds && !self.exchanges.contains_key(&exchange) {
             return Err(Refusal::missing("exchange", exchange, &self.name));
         }
-        let queue = match (self.find(queue), adds) {
-            (_, true) => self.usable(client, queue)?.id,
-            (Some(queue), false) => queue.id,
-            (None, false) => return Ok(()),
+        // Only a binding that exists is locked with its exclusive queue.
+        let is_bound = |id: QueueId| {
+            let entry = (key.clone().into_owned(), Destination::Queue(id));
+            self.exchanges
+                .get(&exchange)
+                .is_some_and(|source| source.bindings.contains(&entry, arguments))
         };
+        if !adds && !self.find(queue).is_some_and(|queue| is_bound(queue.id)) {
+            return Ok(());
+        }
+        let queue: QueueId = self.usable(client, queue)?.id;
         self.change_binding(&exchange, key, Destination::Queue(queue), arguments, adds)
     }
 

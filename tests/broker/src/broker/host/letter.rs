@@ -30,8 +30,10 @@ pub(crate) struct Letter {
     pub(super) ttl: Option<Duration>,
     /// The latest death comes first.
     pub(super) deaths: Vec<Death>,
-    /// The routing keys from the header `BCC`. `None` when a dead letter has got another key, so that `CC` is void too.
-    blind_copies: Option<Vec<Name>>,
+    /// The routing keys from the header `BCC`.
+    blind_copies: Vec<Name>,
+    /// A dead letter has got another routing key, so that `CC` and `BCC` route it no more.
+    is_redirected: bool,
     gauge: Gauge,
 }
 
@@ -151,7 +153,8 @@ impl Posted {
             failures: 0,
             ttl,
             deaths: Vec::new(),
-            blind_copies: Some(blind_copies),
+            blind_copies,
+            is_redirected: false,
             gauge,
         };
         Ok(Self { letter, copies })
@@ -238,12 +241,20 @@ impl Letter {
         self.gauge.grow(PLACE * queues);
     }
 
+    pub(super) fn rewrite_expiration(&mut self) {
+        let Some(ttl) = self.ttl else { return };
+        let (mut properties, plain) = (self.message.properties(), ttl.as_millis().to_string());
+        if properties.expiration.replace(ShortStr::cut(&plain)) != properties.expiration {
+            let (exchange, key) = (self.message.exchange(), self.message.routing_key());
+            self.message = Message::new(&exchange, &key, &properties, self.message.to_body());
+        }
+    }
+
     pub(super) fn turn_headers_into_text(&mut self) {
         let headers: Table<'_> = self.message.headers();
         let texts = headers.iter().map(|(name, value)| match value {
             Value::Timestamp(seconds) => (name, Value::from(seconds.to_string())),
-            Value::F32(number) => (name, Value::from(number.to_string())),
-            Value::F64(number) => (name, Value::from(number.to_string())),
+            Value::Void => (name, Value::from("Void")),
             value => (name, Value::from(plain(&value))),
         });
         if !headers.is_empty() {
@@ -317,10 +328,10 @@ impl Letter {
     ) -> (Letter, Vec<Name>) {
         let properties = self.message.properties();
         let mut keys = vec![self.message.routing_key().into_owned()];
-        if self.blind_copies.is_some() {
+        if !self.is_redirected {
             keys.extend(keys_in(&self.message.headers(), "CC").unwrap_or_default());
+            keys.extend(self.blind_copies.iter().cloned());
         }
-        keys.extend(self.blind_copies.iter().flatten().cloned());
         let mut deaths = self.deaths.clone();
         let before = deaths
             .iter()
@@ -344,7 +355,6 @@ impl Letter {
         deaths.insert(0, latest);
         let mut headers = self.message.headers().into_owned();
         tell_deaths(&mut headers, &deaths, &self.message.exchange());
-        let blind_copies = self.blind_copies.clone().filter(|_| settings.key.is_none());
         if let Some(key) = &settings.key {
             keys = vec![key.clone()];
         }
@@ -355,7 +365,7 @@ impl Letter {
         let told = message.headers().encoded_len() + deaths.len() * size_of::<Death>();
         let gauge = self
             .gauge
-            .add(MESSAGE + message.size() + told + weight(&keys));
+            .add(MESSAGE + message.size() + told + weight(&self.blind_copies));
         let letter = Letter {
             message,
             priority: self.priority,
@@ -363,7 +373,8 @@ impl Letter {
             properties_len: self.properties_len,
             ttl: None,
             deaths,
-            blind_copies,
+            blind_copies: self.blind_copies.clone(),
+            is_redirected: self.is_redirected || settings.key.is_some(),
             gauge,
         };
         (letter, keys)
@@ -372,7 +383,7 @@ impl Letter {
     /// Removes the first key that equals each blind copy, as RabbitMQ does.
     fn without_blind_copies(&self, keys: &[Name]) -> Vec<Name> {
         let mut hidden: HashMap<&[u8], usize> = HashMap::new();
-        for key in self.blind_copies.iter().flatten() {
+        for key in &self.blind_copies {
             *hidden.entry(key.as_bytes()).or_default() += 1;
         }
         let is_shown = |key: &&Name| {

@@ -93,6 +93,9 @@ impl<S: Subscriber> VirtualHost<S> {
         let keys = keys.filter(|key| replies::is_reply_key(key, self.version.rules().reply_prefix));
         let replies: BTreeSet<Name> = keys.map(|key| key.clone().into_owned()).collect();
         let replies = replies.into_iter().collect();
+        if self.version.rules().rewrites_expiration {
+            letter.rewrite_expiration();
+        }
         if self.version.rules().stores_headers_as_text {
             letter.turn_headers_into_text();
         }

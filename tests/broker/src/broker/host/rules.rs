@@ -73,6 +73,8 @@ pub(crate) struct NodeRules {
     pub(super) compares_ages: bool,
     /// `x-queue-mode` may have any value.
     pub(super) ignores_mode: bool,
+    /// An empty `x-queue-type` makes a classic queue.
+    pub(super) takes_empty_type: bool,
     /// A stream offset that is an unknown word gets 406. Otherwise it crashes the channel.
     pub(super) checks_offset: bool,
     /// How two error texts spell "quorum" and the space before `x-stream-filter-size-bytes`.
@@ -89,6 +91,8 @@ pub(crate) struct NodeRules {
     pub(crate) hides_refused_method: bool,
     /// Other words for a refused publish, for `Refusal::reworded`.
     pub(crate) publish_texts: &'static [(&'static str, &'static str)],
+    /// The property `expiration` is delivered without a sign and leading zeros.
+    pub(super) rewrites_expiration: bool,
     /// The value of each header becomes a text.
     pub(super) stores_headers_as_text: bool,
     /// A publish to the default exchange creates its queue.
@@ -135,6 +139,7 @@ const NODE_4_0: NodeRules = NodeRules {
     routes_replies: false,
     compares_ages: false,
     ignores_mode: false,
+    takes_empty_type: false,
     checks_offset: false,
     spelling: ("quorum", "  "),
     default_exchange: "amq.default",
@@ -143,6 +148,7 @@ const NODE_4_0: NodeRules = NodeRules {
     refuses_when_blocked: false,
     hides_refused_method: false,
     publish_texts: &[],
+    rewrites_expiration: true,
     stores_headers_as_text: false,
     creates_missing_queues: false,
     replies_directly: true,
@@ -162,6 +168,7 @@ const NODE_4_3: NodeRules = NodeRules {
     routes_replies: true,
     compares_ages: true,
     ignores_mode: true,
+    takes_empty_type: true,
     checks_offset: true,
     spelling: ("<<\"quorum\">>", " "),
     exchange_types: &["x-local-random", "x-modulus-hash"],
@@ -179,6 +186,7 @@ const NODE_LAVINMQ: NodeRules = NodeRules {
     returns_refused: true,
     refuses_when_blocked: true,
     hides_refused_method: true,
+    rewrites_expiration: false,
     exchange_types: &[],
     publish_texts: &[
         ("no exchange", "No exchange '{0}' in vhost '{1}'"),
@@ -197,6 +205,7 @@ const NODE_ROBUSTMQ: NodeRules = NodeRules {
         Quirk::IgnoresTransactions,
     ],
     acks_before_return: true,
+    rewrites_expiration: false,
     stores_headers_as_text: true,
     creates_missing_queues: true,
     replies_directly: false,

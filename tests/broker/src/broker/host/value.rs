@@ -45,6 +45,9 @@ pub(super) fn plain(value: &Value<'_>) -> String {
         (_, Some(number)) => number.to_string(),
         (Value::LongStr(text), _) => text.to_string(),
         (Value::Bool(value), _) => value.to_string(),
+        (Value::F32(number), _) => number.to_string(),
+        (Value::F64(number), _) => number.to_string(),
+        (Value::Void, _) => "undefined".to_owned(),
         _ => format!("{value:?}"),
     }
 }
@@ -52,6 +55,7 @@ pub(super) fn plain(value: &Value<'_>) -> String {
 /// A value in Erlang's notation.
 pub(super) fn erlang(value: &Value<'_>) -> String {
     match value {
+        Value::LongStr(text) if text.is_empty() => "<<>>".to_owned(),
         Value::LongStr(text) => format!("<<\"{text}\">>"),
         _ => plain(value),
     }

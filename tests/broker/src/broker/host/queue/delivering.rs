@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use amqp_codec::basic;
 
 use super::super::client::{Origin, Subscriber};
-use super::super::consumers::{Holder, Tag};
+use super::super::consumers::{Holder, Load, Tag};
 use super::super::entry::Entry;
 use super::super::held::Held;
 use super::super::ready::Taken;
-use super::super::rules::{Limit, Returns, Timeout};
+use super::super::rules::{Limit, Returns, Timeout, Turns};
 use super::{Out, Queue, count};
 use crate::protocol::{Delivered, Message};
 
@@ -27,18 +27,33 @@ pub(crate) struct Got {
 
 impl<S: Subscriber> Queue<S> {
     /// Numbers a consumer or a basic.get.
-    pub(in super::super) fn holder(
-        &mut self,
-        origin: Origin,
-        tag: Tag,
-        timeout: Option<Duration>,
-    ) -> Arc<Holder> {
+    fn holder(&mut self, origin: Origin, tag: Tag, timeout: Option<Duration>) -> Arc<Holder> {
         Arc::new(Holder {
             number: self.next_number(),
             origin,
             tag,
             timeout: timeout.unwrap_or(self.settings.consumer_timeout),
         })
+    }
+
+    /// In a quorum queue, a consumer takes over what a cancelled one with its tag still holds.
+    pub(in super::super) fn new_consumer(
+        &mut self,
+        origin: Origin,
+        tag: Tag,
+        timeout: Option<Duration>,
+    ) -> (Arc<Holder>, Load) {
+        let is_quorum = self.settings.rules.turns != Turns::Classic;
+        let holders = self
+            .out
+            .values()
+            .take_while(|_| is_quorum)
+            .map(|out| &out.holder);
+        let mut inherited = holders.filter(|holder| holder.origin == origin && holder.tag == tag);
+        match inherited.next().cloned() {
+            Some(holder) => (holder, Load::holding(1 + inherited.count())),
+            None => (self.holder(origin, tag, timeout), Load::default()),
+        }
     }
 
     /// Removes the next message, for the basic.get that has this delivery tag.
