@@ -3,6 +3,7 @@
 mod advice;
 mod client;
 mod common;
+mod compare;
 mod fuzz;
 mod progress;
 mod text;
@@ -60,6 +61,13 @@ enum Command {
     /// was checked, or if the run was interrupted; 2 for wrong arguments; 3 if there is no broker,
     /// or it refuses the login, went away or was not restarted.
     Fuzz(Box<fuzz::FuzzArguments>),
+    /// Plays the same random sequences on two brokers, and reports each kind of difference
+    /// (docs/comparing-brokers.md).
+    ///
+    /// Exit status: 0 if there is no difference, or only accepted ones; 1 if there is another, if
+    /// nothing was compared, or if the run was interrupted; 2 for wrong arguments and files; 3 if
+    /// there is no broker, or it refuses the login, has an alarm, reaches a limit or went away.
+    Compare(Box<compare::CompareArguments>),
     /// Makes one HTML page of several results: brokers by checks.
     Matrix {
         /// What `--json` has written, up to 128 MiB each.
@@ -170,6 +178,7 @@ pub async fn main(
         None => check(&arguments.run, control, out).await,
         Some(Command::Client(arguments)) => client::check(&arguments, out).await,
         Some(Command::Fuzz(arguments)) => fuzz::run(&arguments, out).await,
+        Some(Command::Compare(arguments)) => compare::run(&arguments, out).await,
         Some(Command::Matrix { results, output }) => matrix(&results, &output),
         Some(Command::Profile { result, output }) => profile(&result, output.as_deref(), out),
         Some(Command::Document { output }) => document(output.as_deref(), out),
@@ -324,7 +333,12 @@ async fn check(
 }
 
 fn target(url: &str) -> Result<Target, Complaint> {
-    Target::parse_with(url, std::env::var(PASSWORD).ok()).map_err(|error| match error {
+    target_with(url, PASSWORD)
+}
+
+/// The variable has the password, if the URL has none.
+fn target_with(url: &str, variable: &str) -> Result<Target, Complaint> {
+    Target::parse_with(url, std::env::var(variable).ok()).map_err(|error| match error {
         Unusable::Target(TargetError::Host { .. }) => Complaint::unfit(error),
         error => Complaint::usage(error),
     })

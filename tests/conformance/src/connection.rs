@@ -19,6 +19,7 @@ use crate::ending::Ending;
 use crate::event::Event;
 use crate::failure::Failure;
 use crate::record::Record;
+use crate::stream::Stream;
 use crate::verify::{self, Codes};
 use crate::wire::Wire;
 
@@ -79,6 +80,13 @@ impl Connection {
         self.wire
             .as_mut()
             .expect("only drop and reset take the wire away, and both have the connection")
+    }
+
+    /// The bare stream, for a caller that needs no transcript and closes it itself.
+    pub(crate) fn into_framed(mut self) -> amqp_wire::Framed<Stream> {
+        let wire: Option<Wire> = self.wire.take();
+        wire.expect("only a call that has the connection takes the wire away")
+            .into_framed()
     }
 
     /// How long a thing that is expected may take.

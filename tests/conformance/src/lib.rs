@@ -7,7 +7,8 @@
 //!   connections and channels ended.
 //! - [`runner`] and [`preflight`]: run them; [`report`] what was found; [`incident`] when the broker did not survive it.
 //!
-//! The suite for clients is the command `client` of [`cli`], and the fuzzer is its command `fuzz`.
+//! The suite for clients is the command `client` of [`cli`], the fuzzer is its command `fuzz`, and
+//! `compare` plays the same sequences on two brokers.
 
 mod basics;
 mod catalog;
@@ -15,6 +16,7 @@ pub mod check;
 pub mod checks;
 pub mod cli;
 mod client;
+mod compare;
 pub mod connection;
 pub mod context;
 pub mod control;

@@ -81,6 +81,10 @@ impl Wire {
         })
     }
 
+    pub(crate) fn into_framed(self) -> Framed<Stream> {
+        self.framed
+    }
+
     /// What holds from now on for body frames that come, in bytes: a larger one is [`Event::Malformed`].
     pub(crate) fn set_frame_max(&mut self, frame_max: u32) {
         self.framed.limits.frame_max = if frame_max == 0 { u32::MAX } else { frame_max };

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::fs::OpenOptions;
 use std::io::{self, Write as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use globset::{Glob, GlobSet, GlobSetBuilder};
@@ -89,14 +89,7 @@ pub(super) fn factor(text: &str) -> Result<f64, String> {
 /// Whether the files can be written is known before the run, not after it.
 pub(super) fn prepare_files(arguments: &Common, checks: &[Check]) -> Result<(), Complaint> {
     for path in [&arguments.json, &arguments.junit].into_iter().flatten() {
-        // What an earlier run wrote stays until there is something new, and no empty file stays behind.
-        let is_new = !path.exists();
-        let opened = OpenOptions::new().append(true).create(true).open(path);
-        let opened = opened.and_then(|_| match is_new {
-            true => std::fs::remove_file(path),
-            false => Ok(()),
-        });
-        opened.map_err(|error| Complaint::file(path, error))?;
+        prepare_file(path)?;
     }
     if let Some(directory) = &arguments.transcripts {
         for check in checks {
@@ -105,6 +98,17 @@ pub(super) fn prepare_files(arguments: &Common, checks: &[Check]) -> Result<(), 
         }
     }
     Ok(())
+}
+
+pub(super) fn prepare_file(path: &Path) -> Result<(), Complaint> {
+    // What an earlier run wrote stays until there is something new, and no empty file stays behind.
+    let is_new = !path.exists();
+    let opened = OpenOptions::new().append(true).create(true).open(path);
+    let opened = opened.and_then(|_| match is_new {
+        true => std::fs::remove_file(path),
+        false => Ok(()),
+    });
+    opened.map_err(|error| Complaint::file(path, error))
 }
 
 /// A file that cannot be written does not cost the others.

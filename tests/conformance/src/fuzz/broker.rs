@@ -58,7 +58,7 @@ pub(crate) struct Broker<'a> {
     /// What a clean-up has failed to delete.
     leftovers: Leftovers,
     /// What the names of all conversations begin with.
-    pub(super) prefix: String,
+    pub(crate) prefix: String,
 }
 
 impl<'a> Broker<'a> {
@@ -83,7 +83,7 @@ impl<'a> Broker<'a> {
     }
 
     /// What the names of one conversation begin with.
-    pub(super) fn new_prefix(&self) -> String {
+    pub(crate) fn new_prefix(&self) -> String {
         format!("{}{:08x}", self.prefix, rand::random::<u32>())
     }
 
@@ -143,6 +143,15 @@ impl<'a> Broker<'a> {
         timeout(self.scaled(PATIENCE), self.target.connect()).await?
     }
 
+    /// A connection after the handshake.
+    pub(crate) async fn open(&self) -> Result<Connection, Failure> {
+        let context: Context = preflight::context(self.target, self.timeout_factor, Chop::Nothing);
+        let mut connection: Connection = context.connect().await?;
+        connection.set_patience(self.scaled(PATIENCE));
+        connection.handshake(&context.login()).await?;
+        Ok(connection)
+    }
+
     /// Does some work on channel 1 of a new connection. `None` means that it came to no result.
     pub(super) async fn on_channel<T>(
         &self,
@@ -162,7 +171,7 @@ impl<'a> Broker<'a> {
         result.ok()
     }
 
-    pub(super) async fn clean_up(&self, leftovers: &[Leftover]) {
+    pub(crate) async fn clean_up(&self, leftovers: &[Leftover]) {
         if leftovers.is_empty() {
             return;
         }

@@ -12,6 +12,9 @@ use crate::{Event, Failure};
 
 type Name = ShortStr<'static>;
 
+/// With these words in a 541, RabbitMQ refuses a deprecated feature.
+pub(crate) const DEPRECATED: &str = "` is deprecated.";
+
 /// Why a feature cannot be used.
 pub(crate) struct Lack {
     pub(crate) reason: String,
@@ -60,9 +63,19 @@ pub(crate) async fn lack(broker: &Broker<'_>, feature: Feature) -> Option<Lack> 
             .map(|_| Lack::new(format!("the broker does not announce {capability}")));
     }
     let name: Name = ShortStr::cut(&broker.new_prefix()).into_owned();
-    let methods: Vec<Method<'static>> = methods(feature, &name)?;
+    let user: Option<&str> = (feature == Feature::UserId).then_some(&broker.target.user);
+    refusal(broker, methods(feature, &name)?, user).await
+}
+
+/// Sends the methods until the broker refuses one, and deletes what they declare. A publish has
+/// this `user_id`.
+pub(crate) async fn refusal(
+    broker: &Broker<'_>,
+    methods: Vec<Method<'static>>,
+    user_id: Option<&str>,
+) -> Option<Lack> {
     let properties = Properties {
-        user_id: (feature == Feature::UserId).then(|| ShortStr::cut(&broker.target.user)),
+        user_id: user_id.map(ShortStr::cut),
         ..Properties::EMPTY
     };
     let attempt = async |connection: &mut Connection| {
@@ -206,7 +219,10 @@ async fn try_method(
         Some(Method::ChannelClose(close)) if is_refusal(close.reply_code) => {
             refused(close.reply_code, close.reply_text)
         }
-        Some(Method::ConnectionClose(close)) if is_refusal(close.reply_code) => {
+        Some(Method::ConnectionClose(close))
+            if is_refusal(close.reply_code)
+                || close.reply_text.to_string_lossy().contains(DEPRECATED) =>
+        {
             refused(close.reply_code, close.reply_text)
         }
         Some(reply) if unasked.contains(&reply.id()) => {

@@ -6,34 +6,41 @@ use std::time::Duration;
 use amqp_codec::observer::{DeliveryState, Event, Observer, Side};
 use amqp_codec::{ContentHeader, Frame, Method, basic, channel, confirm, tx};
 
-use crate::sequence::Mode;
+use super::sequence::{Message, Mode};
 
-pub(crate) const WORK: u16 = 1;
+pub(super) const WORK: u16 = 1;
 
 /// A delivery that is not settled.
 #[derive(Debug, Clone)]
-pub(crate) struct Held {
+pub(super) struct Held {
     /// The step in which it came. The tags of one step have no fixed order between lanes.
-    pub(crate) step: usize,
-    pub(crate) lane: String,
-    pub(crate) tag: u64,
-    pub(crate) body: String,
+    pub(super) step: usize,
+    pub(super) lane: String,
+    pub(super) tag: u64,
+    pub(super) message: Message,
+}
+
+impl Held {
+    /// Sorts deliveries in the same way on both brokers.
+    pub(super) fn place(&self) -> (usize, &str, u64) {
+        (self.step, &self.lane, self.tag)
+    }
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Channel {
+pub(super) struct Channel {
     /// The queue of each consumer, by its tag.
-    pub(crate) consumers: BTreeMap<String, String>,
+    pub(super) consumers: BTreeMap<String, String>,
     /// Whether all consumers share a prefetch limit.
-    pub(crate) shares_limit: bool,
+    pub(super) shares_limit: bool,
     /// All deliveries so far, by their tags.
-    pub(crate) received: BTreeMap<u64, Held>,
+    pub(super) received: BTreeMap<u64, Held>,
     observer: Observer,
     last_tag: u64,
 }
 
 impl Channel {
-    pub(crate) fn new(mode: Mode) -> Self {
+    pub(super) fn new(mode: Mode) -> Self {
         let mut new = Self::default();
         new.called(
             channel::Open::default().into(),
@@ -50,7 +57,7 @@ impl Channel {
         new
     }
 
-    pub(crate) fn sends(&mut self, method: &Method<'_>) {
+    pub(super) fn sends(&mut self, method: &Method<'_>) {
         self.observe(Side::Client, method.clone());
         // A step waits for all its deliveries, so none crosses a settlement of tag 0. The observer
         // knows that only after a round trip.
@@ -68,7 +75,7 @@ impl Channel {
     }
 
     /// Bodies are compared elsewhere, so the observer gets each message without one.
-    pub(crate) fn observe(&mut self, side: Side, method: Method<'_>) -> Vec<Event> {
+    pub(super) fn observe(&mut self, side: Side, method: Method<'_>) -> Vec<Event> {
         let header = method.id().carries_content().then(|| Frame::Header {
             channel: WORK,
             header: ContentHeader::default(),
@@ -84,40 +91,39 @@ impl Channel {
             .collect()
     }
 
-    /// The unsettled deliveries, in an order that is the same on both brokers.
-    pub(crate) fn held(&self) -> Vec<&Held> {
+    /// The unsettled deliveries, by their places.
+    pub(super) fn held(&self) -> Vec<&Held> {
         let mut held: Vec<&Held> = self
             .observer
             .deliveries(WORK)
             .filter(|delivery| delivery.state != DeliveryState::Uncommitted)
-            .map(|delivery| &self.received[&delivery.tag])
+            .filter_map(|delivery| self.received.get(&delivery.tag))
             .collect();
-        held.sort_by_key(|held| (held.step, &held.lane, held.tag));
+        held.sort_by_key(|held| held.place());
         held
     }
 
     /// Whether it has neither consumers nor deliveries.
-    pub(crate) fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         self.consumers.is_empty() && self.observer.deliveries(WORK).next().is_none()
     }
 
-    pub(crate) fn lane(&self, client: &str, method: &Method<'_>) -> String {
-        let tag = match method {
+    pub(super) fn lane(&self, client: &str, method: &Method<'_>) -> String {
+        let tag: String = match method {
             Method::BasicDeliver(basic::Deliver { consumer_tag, .. })
             | Method::BasicConsumeOk(basic::ConsumeOk { consumer_tag })
             | Method::BasicCancel(basic::Cancel { consumer_tag, .. })
             | Method::BasicCancelOk(basic::CancelOk { consumer_tag }) => String::from(consumer_tag),
             _ => return client.to_owned(),
         };
-        let queue = self.consumers.get(&tag).map_or("unknown", String::as_str);
-        format!("{client} {tag} {queue}")
+        let queue: &str = self.consumers.get(&tag).map_or("no queue", String::as_str);
+        format!("{client}'s consumer {tag} of {queue}")
     }
 
-    /// Delivery tags are not compared, but each must follow the one before. Returns a remark if it does not.
-    pub(crate) fn count(&mut self, tag: u64) -> String {
-        match std::mem::replace(&mut self.last_tag, tag) {
-            last if last + 1 == tag => String::new(),
-            last => format!(" tag {tag} after {last}"),
-        }
+    /// Delivery tags are not compared, but each must follow the one before. Returns a remark if it
+    /// does not.
+    pub(super) fn count(&mut self, tag: u64) -> Option<String> {
+        let last: u64 = std::mem::replace(&mut self.last_tag, tag);
+        (last.wrapping_add(1) != tag).then(|| format!("{tag} after {last}"))
     }
 }

@@ -1,34 +1,25 @@
-//! Seeded random sequences of methods give the same results on the broker in memory and on live RabbitMQ.
-//!
-//! A sequence is played in memory first. On RabbitMQ, each step then waits until the same has been seen. A sequence
-//! that differs is repeated slowly, twice, before it counts. In the report, `quorum0=2/1` is a queue with two ready
-//! messages and one consumer. At the end, both brokers are restarted, and must keep the same.
+//! `amqp-conformance compare` finds no difference between the broker in memory and live RabbitMQ,
+//! apart from the bugs of RabbitMQ in the files beside this one. At the end, both brokers are
+//! restarted, and must keep the same.
 //!
 //! | variable | meaning |
 //! |---|---|
 //! | `AMQP_DIFFERENTIAL_SEEDS=0..2000` | the seeds; `17` is one seed |
-//! | `AMQP_DIFFERENTIAL_SHRINK=8` | for how many kinds of difference the example is shrunk |
 //! | `AMQP_DIFFERENTIAL_KEEP_SECONDS=3600` | afterwards, prints the address of the node and keeps it running |
 //! | `AMQP_DIFFERENTIAL_NODE=127.0.0.1:5672` | uses this running node; run only the test of its version |
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-mod client;
-mod compare;
-mod dice;
-mod play;
-mod queues;
 mod restart;
-mod seen;
-mod sequence;
-mod working;
 
+use std::net::SocketAddr;
 use std::ops::Range;
+use std::process::ExitCode;
 use std::str::FromStr;
 use std::time::Duration;
 
+use amqp_conformance::cli::{self, Arguments};
 use amqp_tests::{Broker, Version};
-
-use compare::Pair;
+use clap::Parser as _;
 
 fn variable<T: FromStr>(name: &str) -> Option<T> {
     let text = std::env::var(format!("AMQP_DIFFERENTIAL_{name}")).ok()?;
@@ -50,9 +41,27 @@ fn seeds() -> Range<u64> {
     }
 }
 
-async fn agrees_with(version: Version) {
+async fn compare(address: SocketAddr, version: Version) -> ExitCode {
     let seeds = seeds();
     assert!(!seeds.is_empty(), "AMQP_DIFFERENTIAL_SEEDS has no seed");
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/differential");
+    let arguments = Arguments::parse_from([
+        "amqp-conformance",
+        "compare",
+        &format!("amqp://guest:guest@{address}"),
+        &format!("--like={version}"),
+        &format!("--seed={}", seeds.start),
+        &format!("--sequences={}", seeds.end - seeds.start),
+        &format!("--accept={folder}/rabbitmq-{version}.txt"),
+        "--timeout-factor=2",
+    ]);
+    let mut report = Vec::new();
+    let status = cli::main(arguments, None, &mut report).await;
+    eprintln!("{}", String::from_utf8_lossy(&report));
+    status
+}
+
+async fn agrees_with(version: Version) {
     let (other, node) = match variable("NODE") {
         Some(address) => (address, None),
         None => {
@@ -61,20 +70,19 @@ async fn agrees_with(version: Version) {
             (node.address(), Some(node))
         }
     };
-    let report = Pair { version, other }
-        .compare(seeds, variable("SHRINK").unwrap_or(8))
-        .await;
-    eprintln!("{report}");
+    let status = compare(other, version).await;
     if let Some(seconds) = variable("KEEP_SECONDS") {
         eprintln!("AMQP_DIFFERENTIAL_NODE={other}");
         tokio::time::sleep(Duration::from_secs(seconds)).await;
     }
     assert!(
-        report.differences.is_empty(),
+        status == ExitCode::SUCCESS,
         "the broker in memory differs from RabbitMQ {version}"
     );
     if let Some(node) = node {
-        let memory = compare::in_memory(version).await;
+        let like = version.to_string().parse().unwrap();
+        let memory = amqp_broker::Broker::builder().version(like);
+        let memory = memory.start().await.unwrap();
         let both = async {
             let in_memory =
                 restart::survivors(memory.address(), version, async { memory.restart() }).await;
@@ -98,27 +106,4 @@ async fn the_broker_in_memory_agrees_with_v4_0() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_broker_in_memory_agrees_with_v4_3() {
     agrees_with(Version::V4_3).await;
-}
-
-#[tokio::test]
-async fn a_nack_is_noticed_and_its_sequence_is_shrunk() {
-    let version = Version::V4_0;
-    let other = compare::in_memory(version).await;
-    let pair = Pair {
-        version,
-        other: other.address(),
-    };
-    let report = pair.compare(0..2, 0).await;
-    assert!(
-        report.differences.is_empty() && report.deliveries > 0,
-        "{report}"
-    );
-
-    other.on_publish(None).nack().always();
-    let report = pair.compare(0..1, 1).await;
-    let difference = &report
-        .differences
-        .get("basic.publish, ch: ack / nack")
-        .unwrap_or_else(|| panic!("{report}"))[0];
-    assert!(difference.record.len() <= 2, "{report}");
 }

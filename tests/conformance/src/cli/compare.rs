@@ -1,0 +1,353 @@
+//! The command `compare`.
+
+mod report;
+
+use std::convert::Infallible;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use amqp_broker::{DeprecatedFeature, Version};
+use clap::{Args, value_parser};
+use futures_util::{StreamExt as _, stream};
+
+use super::common::{factor, interrupt, jobs, prepare_file};
+use super::progress::TICK;
+use super::{Complaint, broker_at, say, target, target_with, write};
+use crate::compare::features::{self, Features};
+use crate::compare::{Brokers, Case, Endpoint, Kind, Search};
+use crate::context::PREFIX;
+use crate::fuzz::Broker;
+use crate::report::text::cut;
+use crate::target::Target;
+use crate::{escape, input};
+use report::{Compared, LeftOut, Report};
+
+/// The environment variable with the password for a URL of `--with` that has none.
+const WITH_PASSWORD: &str = "AMQP_CONFORMANCE_WITH_PASSWORD";
+const SECONDS: u64 = 25;
+const ACCEPT_MAX_MIB: u64 = 1;
+
+#[derive(Debug, Args)]
+pub(super) struct CompareArguments {
+    /// The broker. Without a password in the URL, it is that in the variable
+    /// AMQP_CONFORMANCE_PASSWORD, or guest. amqps takes the parameters cacertfile, certfile,
+    /// keyfile, verify and server_name_indication.
+    url: String,
+    /// Compares with this live broker instead of the one in memory. Without a password in the URL,
+    /// it is that in the variable AMQP_CONFORMANCE_WITH_PASSWORD, or guest.
+    #[arg(long, value_name = "URL")]
+    with: Option<String>,
+    /// What the broker in memory behaves like: RabbitMQ 4.0 or 4.3, lavinmq or robustmq.
+    #[arg(
+        long,
+        value_name = "VERSION",
+        default_value = "4.3",
+        conflicts_with = "with"
+    )]
+    like: Version,
+    /// Begins no further sequence after this time [default: 25, or no limit with --sequences]
+    #[arg(long, value_parser = value_parser!(u64).range(1..))]
+    seconds: Option<u64>,
+    /// How many sequences to play.
+    #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u64).range(1..))]
+    sequences: Option<u64>,
+    /// The seed of the first sequence. The others count up from it [default: a random one]
+    #[arg(long, value_name = "NUMBER")]
+    seed: Option<u64>,
+    /// Plays only these steps of one sequence, as the report of a difference prints them.
+    #[arg(
+        long,
+        value_name = "NUMBER,...",
+        value_delimiter = ',',
+        requires = "seed"
+    )]
+    #[arg(conflicts_with_all = ["seconds", "sequences"])]
+    steps: Option<Vec<usize>>,
+    /// A file with kinds of differences that do not fail the run, one on a line. # begins a remark.
+    #[arg(long, value_name = "FILE")]
+    accept: Vec<PathBuf>,
+    #[arg(help = format!("Leaves out these features: {}", feature_names()))]
+    #[arg(long, value_name = "FEATURE,...", value_delimiter = ',', value_parser = feature)]
+    without: Vec<&'static str>,
+    /// Leaves out all features but these.
+    #[arg(long, value_name = "FEATURE,...", value_delimiter = ',', value_parser = feature)]
+    only: Option<Vec<&'static str>>,
+    /// How many sequences run side by side. Each has up to four connections to each broker.
+    #[arg(long, value_name = "NUMBER", default_value_t = 16, value_parser = jobs)]
+    jobs: usize,
+    /// How long to look for shorter sequences, at the end and after each 500 sequences.
+    #[arg(long, value_name = "SECONDS", default_value_t = 25)]
+    reduce_seconds: u64,
+    /// Multiplies every wait, for a slow machine, or a broker that is far away.
+    #[arg(long, value_name = "FACTOR", default_value_t = 1.0, value_parser = factor)]
+    timeout_factor: f64,
+    /// Writes the results as JSON.
+    #[arg(long, value_name = "FILE")]
+    json: Option<PathBuf>,
+    /// Writes the results as JUnit's XML.
+    #[arg(long, value_name = "FILE")]
+    junit: Option<PathBuf>,
+}
+
+fn feature_names() -> String {
+    features::all().collect::<Vec<&str>>().join(", ")
+}
+
+/// The empty name makes `--only=` possible.
+fn feature(name: &str) -> Result<&'static str, String> {
+    let known: Option<&str> = features::all().chain([""]).find(|known| *known == name);
+    known.ok_or_else(|| format!("the features are {}", feature_names()))
+}
+
+impl CompareArguments {
+    fn wants(&self, feature: &&'static str) -> bool {
+        !self.without.contains(feature)
+            && self.only.as_ref().is_none_or(|only| only.contains(feature))
+    }
+
+    /// The time counts from this call.
+    fn cases(&self, seed: u64, features: Features) -> impl Iterator<Item = Case> {
+        let began = Instant::now();
+        let (count, seconds): (u64, u64) = match self.sequences {
+            _ if self.steps.is_some() => (1, u64::MAX),
+            Some(count) => (count, self.seconds.unwrap_or(u64::MAX)),
+            None => (u64::MAX, self.seconds.unwrap_or(SECONDS)),
+        };
+        (0..count)
+            .take_while(move |_| began.elapsed().as_secs() < seconds)
+            .map(move |index| Case {
+                seed: seed.wrapping_add(index),
+                steps: self.steps.clone(),
+                features: features.clone(),
+            })
+    }
+}
+
+fn read_accepted(path: &Path) -> Result<Vec<Kind>, Complaint> {
+    let text: String =
+        input::read(path, ACCEPT_MAX_MIB).map_err(|error| Complaint::file(path, error))?;
+    let lines = text
+        .split('\n')
+        .flat_map(|line| line.trim_end().split('\r'))
+        .zip(1..);
+    lines
+        .map(|(line, number)| (line.split('#').next().unwrap_or_default().trim(), number))
+        .filter(|(name, _)| !name.is_empty())
+        .map(|(name, number): (&str, usize)| {
+            // The line is not quoted: a wrong file may have secrets.
+            name.parse()
+                .map_err(|error| Complaint::file(path, format_args!("line {number}: {error}")))
+        })
+        .collect()
+}
+
+pub(super) async fn run(
+    arguments: &CompareArguments,
+    out: &mut impl Write,
+) -> Result<ExitCode, Complaint> {
+    let mut accepted: Vec<Kind> = Vec::new();
+    for path in &arguments.accept {
+        accepted.extend(read_accepted(path)?);
+    }
+    let mut targets: Vec<Target> = vec![target(&arguments.url)?];
+    if let Some(url) = &arguments.with {
+        targets.push(target_with(url, WITH_PASSWORD)?);
+    }
+    for path in [&arguments.json, &arguments.junit].into_iter().flatten() {
+        prepare_file(path)?;
+    }
+    let mut compared: Vec<Compared> = Vec::new();
+    for target in &targets {
+        let name: String = cut(&broker_at(target, arguments.timeout_factor).await?, 60);
+        compared.push(Compared {
+            name,
+            url: Some(target.url()),
+        });
+    }
+    let memory: amqp_broker::Broker = start_in_memory(arguments, &compared).await?;
+    if arguments.with.is_none() {
+        compared.push(Compared {
+            name: format!("in-memory {}", arguments.like),
+            url: None,
+        });
+    }
+    let in_memory: Target = target(&memory.url())?;
+    let mut brokers = Brokers {
+        live: Vec::new(),
+        memory: endpoint(arguments, &in_memory).await,
+    };
+    for target in &targets {
+        brokers.live.push(endpoint(arguments, target).await);
+    }
+    let mut report = Report::new(
+        compared,
+        arguments
+            .seed
+            .unwrap_or_else(|| rand::random::<u32>().into()),
+    );
+    say(out, &report.heading())?;
+    let search = Search::new(&brokers, accepted, arguments.jobs, arguments.timeout_factor);
+    let searched: Result<(), Complaint> = tokio::select! {
+        searched = compare(arguments, &brokers, &search, &mut report, out) => searched,
+        complaint = interrupt(&search.stop) => Err(complaint),
+        never = tick(&search) => match never {},
+    };
+    for warning in brokers
+        .live
+        .iter()
+        .filter_map(|endpoint| endpoint.broker.warning())
+    {
+        say(out, &warning)?;
+    }
+    searched?;
+    finish(arguments, &targets, &search, report, out)
+}
+
+/// Beside two live brokers it only shows what to wait for, so it is made as like them as it can be.
+async fn start_in_memory(
+    arguments: &CompareArguments,
+    live: &[Compared],
+) -> Result<amqp_broker::Broker, Complaint> {
+    let is_older = |broker: &Compared| {
+        ["3.", "4.0", "4.1", "4.2"]
+            .iter()
+            .any(|series| broker.name.starts_with(&format!("RabbitMQ {series}")))
+    };
+    let builder: amqp_broker::Builder = amqp_broker::Broker::builder();
+    let builder: amqp_broker::Builder = match arguments.with {
+        None => builder.version(arguments.like),
+        Some(_) if live.iter().all(is_older) => builder.version(Version::V4_0),
+        Some(_) => builder
+            .version(Version::V4_3)
+            .permit_deprecated(DeprecatedFeature::TransientQueues),
+    };
+    let started: io::Result<amqp_broker::Broker> = builder.start().await;
+    started.map_err(|error| {
+        Complaint::unfit(format_args!("the broker in memory cannot start: {error}"))
+    })
+}
+
+async fn endpoint<'a>(arguments: &CompareArguments, target: &'a Target) -> Endpoint<'a> {
+    let mut broker: Broker<'_> = Broker::new(target, arguments.timeout_factor, None).await;
+    broker.prefix = format!("{PREFIX}.compare.");
+    Endpoint::new(broker).await
+}
+
+async fn compare(
+    arguments: &CompareArguments,
+    brokers: &Brokers<'_>,
+    search: &Search<'_>,
+    report: &mut Report,
+    out: &mut impl Write,
+) -> Result<(), Complaint> {
+    let began = Instant::now();
+    let mut features: Features = features::all()
+        .filter(|feature| arguments.wants(feature))
+        .collect();
+    let endpoints = brokers.live.iter().chain([&brokers.memory]);
+    for (endpoint, name) in endpoints.zip(report.labels()) {
+        let ask = async |feature: &'static str| {
+            Some((feature, features::lack(&endpoint.broker, feature).await?))
+        };
+        let answers = stream::iter(features.clone())
+            .map(ask)
+            .buffered(arguments.jobs);
+        let lacks: Vec<(&str, String)> = answers.flat_map(stream::iter).collect().await;
+        for (feature, reason) in lacks {
+            features.remove(feature);
+            report.left_out.push(LeftOut {
+                feature,
+                reason: format!("{name}: {}", cut(&reason, 120)),
+            });
+        }
+    }
+    let reduce_time = Duration::from_secs(if arguments.steps.is_some() {
+        0
+    } else {
+        arguments.reduce_seconds
+    });
+    let said: Result<(), Complaint> = say(out, &report.left_out_lines());
+    if said.is_ok() {
+        search
+            .run(arguments.cases(report.seed, features), reduce_time)
+            .await;
+    }
+    for endpoint in &brokers.live {
+        endpoint.broker.sweep().await;
+    }
+    report.seconds = began.elapsed().as_secs_f64();
+    said
+}
+
+fn finish(
+    arguments: &CompareArguments,
+    targets: &[Target],
+    search: &Search<'_>,
+    mut report: Report,
+    out: &mut impl Write,
+) -> Result<ExitCode, Complaint> {
+    let findings = search.findings.take();
+    let complaint: Option<Complaint> = match &findings.obstacle {
+        Some(obstacle) => Some(Complaint::unfit(format_args!(
+            "the broker stops the run: {obstacle}"
+        ))),
+        None if search.stop.get() => Some(Complaint::new(1, "the run was interrupted")),
+        None if findings.moves == 0 => Some(Complaint::new(
+            1,
+            "the run proves nothing: no step was compared",
+        )),
+        None if findings.deliveries == 0
+            && findings.kinds.is_empty()
+            && arguments.steps.is_none() =>
+        {
+            Some(Complaint::new(
+                1,
+                "the run proves nothing: no delivery was compared",
+            ))
+        }
+        None => None,
+    };
+    report.error = complaint.as_ref().map(|complaint| complaint.text.clone());
+    report.add(arguments, targets, findings);
+    // A file that cannot be written does not cost the other, or the text.
+    let json = arguments.json.as_deref().map(|path| {
+        let json: String =
+            serde_json::to_string_pretty(&report).map_err(|error| Complaint::file(path, error))?;
+        write(path, escape::json(&json))
+    });
+    let junit = arguments.junit.as_deref().map(|path| {
+        write(
+            path,
+            report
+                .junit()
+                .map_err(|error| Complaint::file(path, error))?,
+        )
+    });
+    say(out, &report.text(targets))?;
+    [json, junit]
+        .into_iter()
+        .flatten()
+        .collect::<Result<(), Complaint>>()?;
+    match complaint {
+        Some(complaint) => Err(complaint),
+        None if report.differences.is_empty() => Ok(ExitCode::SUCCESS),
+        None => Ok(ExitCode::FAILURE),
+    }
+}
+
+async fn tick(search: &Search<'_>) -> Infallible {
+    loop {
+        tokio::time::sleep(TICK).await;
+        let findings = search.findings.borrow();
+        // The run goes on if nobody reads this.
+        let _ = writeln!(
+            io::stderr(),
+            "progress: {} sequences, {} kinds of differences, {} differences to examine",
+            findings.sequences,
+            findings.kinds.len(),
+            findings.unexamined
+        );
+    }
+}

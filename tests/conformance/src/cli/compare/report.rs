@@ -1,0 +1,293 @@
+//! The results of a comparison, as text, JSON and JUnit's XML.
+
+use std::time::Duration;
+
+use quick_junit::{NonSuccessKind, TestCase, TestCaseStatus, TestSuite};
+use serde::Serialize;
+
+use super::super::PASSWORD;
+use super::{CompareArguments, WITH_PASSWORD};
+use crate::compare::{Case, Finding, Findings};
+use crate::escape;
+use crate::report::text::cut;
+use crate::target::Target;
+
+/// A line of text is cut here. JSON has all of it.
+const WIDTH: usize = 700;
+
+/// What `--json` writes.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Report {
+    brokers: Vec<Compared>,
+    pub(super) seed: u64,
+    pub(super) seconds: f64,
+    sequences: u64,
+    steps: u64,
+    deliveries: u64,
+    pub(super) left_out: Vec<LeftOut>,
+    /// The most harmful first.
+    pub(super) differences: Vec<Difference>,
+    accepted: Vec<Accepted>,
+    by_timing: u64,
+    unexamined: u64,
+    /// Why the run is not complete.
+    pub(super) error: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Compared {
+    pub(super) name: String,
+    /// Without the password. The broker in memory has none.
+    pub(super) url: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct LeftOut {
+    pub(super) feature: &'static str,
+    pub(super) reason: String,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Difference {
+    kind: String,
+    summary: &'static str,
+    sequences: u64,
+    steps: Vec<String>,
+    /// To the last step, in the order of the brokers.
+    answers: [String; 2],
+    is_reduced: bool,
+    repeat: String,
+}
+
+#[derive(Debug, Serialize)]
+struct Accepted {
+    kind: String,
+    sequences: u64,
+}
+
+impl Report {
+    pub(super) fn new(brokers: Vec<Compared>, seed: u64) -> Self {
+        Self {
+            brokers,
+            seed,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn add(
+        &mut self,
+        arguments: &CompareArguments,
+        targets: &[Target],
+        findings: Findings,
+    ) {
+        (self.sequences, self.steps, self.deliveries) =
+            (findings.sequences, findings.moves, findings.deliveries);
+        (self.by_timing, self.unexamined) = (findings.by_timing, findings.unexamined);
+        for (kind, sequences) in findings.accepted {
+            self.accepted.push(Accepted {
+                kind: kind.to_string(),
+                sequences,
+            });
+        }
+        for (
+            kind,
+            Finding {
+                example,
+                is_reduced,
+                sequences,
+            },
+        ) in findings.kinds
+        {
+            self.differences.push(Difference {
+                kind: kind.to_string(),
+                summary: kind.class.summary(),
+                sequences,
+                repeat: repeat(arguments, targets, &example.case),
+                steps: example.moves,
+                answers: example.answers,
+                is_reduced: is_reduced || arguments.steps.is_some(),
+            });
+        }
+    }
+
+    /// The names of the brokers, numbered if they are the same.
+    pub(super) fn labels(&self) -> Vec<String> {
+        let is_twice = self
+            .brokers
+            .windows(2)
+            .any(|pair| pair[0].name == pair[1].name);
+        let label = |(broker, place): (&Compared, &str)| match is_twice {
+            true => format!("{} ({place})", broker.name),
+            false => broker.name.clone(),
+        };
+        self.brokers
+            .iter()
+            .zip(["URL", "--with"])
+            .map(label)
+            .collect()
+    }
+
+    pub(super) fn heading(&self) -> String {
+        let brokers = self.brokers.iter().map(|broker| match &broker.url {
+            Some(url) => format!("{} at {url}", broker.name),
+            None => broker.name.clone(),
+        });
+        let brokers: String = brokers.collect::<Vec<String>>().join(" with ");
+        escape::line(&format!("comparing {brokers}, from seed {}", self.seed)) + "\n"
+    }
+
+    pub(super) fn left_out_lines(&self) -> String {
+        let line =
+            |left_out: &LeftOut| format!("left out {}: {}\n", left_out.feature, left_out.reason);
+        self.left_out.iter().map(line).collect()
+    }
+
+    fn page(&self, difference: &Difference) -> String {
+        let mut lines: Vec<String> = vec![format!("{}: {}", difference.kind, difference.summary)];
+        let steps = difference.steps.iter().zip(1..);
+        lines.extend(steps.map(|(step, number): (_, usize)| format!("{number:4}. {step}")));
+        for (label, answer) in self.labels().iter().zip(&difference.answers) {
+            lines.push(format!("      {label}: {answer}"));
+        }
+        if !difference.is_reduced {
+            lines.push(
+                "  This may not be the shortest sequence. Raise --reduce-seconds.".to_owned(),
+            );
+        }
+        let text: String = lines.iter().map(|line| cut(line, WIDTH) + "\n").collect();
+        format!("{text}  repeat: {}\n", escape::line(&difference.repeat))
+    }
+
+    /// The examples come first, so that the summary stays on the screen.
+    pub(super) fn text(&self, targets: &[Target]) -> String {
+        let mut text: String = self
+            .differences
+            .iter()
+            .map(|difference| format!("\n{}", self.page(difference)))
+            .collect();
+        for (target, variable) in targets.iter().zip([PASSWORD, WITH_PASSWORD]) {
+            if !self.differences.is_empty() && !target.has_default_password() {
+                text += &escape::line(&format!(
+                    "These commands take the password of {target} from the variable {variable}."
+                ));
+                text += "\n";
+            }
+        }
+        text += &format!("\n{}\n", self.sum());
+        // These lines can be copied into a file for --accept.
+        for Difference {
+            kind, sequences, ..
+        } in &self.differences
+        {
+            text += &format!("  {kind:<60} # in {sequences} of {}\n", self.sequences);
+        }
+        for Accepted { kind, sequences } in &self.accepted {
+            text += &match sequences {
+                0 => format!("accepted, but not seen: {kind}\n"),
+                _ => format!("accepted: {kind}, in {sequences} of {}\n", self.sequences),
+            };
+        }
+        if self.by_timing > 0 {
+            text += &format!(
+                "differences that went away at a slower pace, and do not count: {}\n",
+                self.by_timing
+            );
+        }
+        if self.unexamined > 0 {
+            text += &format!(
+                "differences that were not examined, and may be of further kinds: {}\n",
+                self.unexamined
+            );
+        }
+        text
+    }
+
+    fn sum(&self) -> String {
+        let found: String = match self.differences.len() {
+            0 if self.unexamined > 0 => "no difference is certain".to_owned(),
+            0 if self.accepted.iter().any(|accepted| accepted.sequences > 0) => {
+                "only accepted differences".to_owned()
+            }
+            0 => "no difference".to_owned(),
+            1 => "1 kind of difference".to_owned(),
+            kinds => format!("{kinds} kinds of differences"),
+        };
+        let Self {
+            sequences,
+            steps,
+            deliveries,
+            seconds,
+            ..
+        } = self;
+        let plural: &str = if *sequences == 1 { "" } else { "s" };
+        format!(
+            "{sequences} sequence{plural} with {steps} steps and {deliveries} deliveries in {seconds:.1} s: {found}"
+        )
+    }
+
+    /// A case for the run itself, and one for each kind and for each feature that is left out.
+    pub(super) fn junit(&self) -> Result<String, quick_junit::SerializeError> {
+        let mut suite = TestSuite::new("compare");
+        let mut add = |name: &str, mut status: TestCaseStatus, message: &str| {
+            status.set_message(escape::line(message));
+            let mut case = TestCase::new(name.to_owned(), status);
+            case.set_classname("compare");
+            suite.add_test_case(case);
+        };
+        match &self.error {
+            Some(error) => add(
+                "run",
+                TestCaseStatus::non_success(NonSuccessKind::Error),
+                error,
+            ),
+            None => add("run", TestCaseStatus::success(), ""),
+        }
+        for difference in &self.differences {
+            let mut status = TestCaseStatus::non_success(NonSuccessKind::Failure);
+            status.set_description(self.page(difference));
+            add(&difference.kind, status, difference.summary);
+        }
+        for accepted in self
+            .accepted
+            .iter()
+            .filter(|accepted| accepted.sequences > 0)
+        {
+            add(&accepted.kind, TestCaseStatus::skipped(), "accepted");
+        }
+        for LeftOut { feature, reason } in &self.left_out {
+            add(
+                &format!("left out {feature}"),
+                TestCaseStatus::skipped(),
+                reason,
+            );
+        }
+        let mut whole = quick_junit::Report::new(self.labels().join(" with "));
+        whole.set_time(Duration::from_secs_f64(self.seconds));
+        whole.add_test_suite(suite);
+        whole.to_string()
+    }
+}
+
+fn repeat(arguments: &CompareArguments, targets: &[Target], case: &Case) -> String {
+    let urls = targets.iter().map(|target| {
+        shlex::try_quote(&target.url())
+            .unwrap_or_default()
+            .into_owned()
+    });
+    let mut words: Vec<String> = vec![urls.collect::<Vec<String>>().join(" --with ")];
+    if arguments.with.is_none() {
+        words.push(format!("--like={}", arguments.like));
+    }
+    let steps: Vec<String> = case.steps.iter().flatten().map(usize::to_string).collect();
+    let features: Vec<&str> = case.features.iter().copied().collect();
+    words.push(format!(
+        "--seed={} --steps={} --only={}",
+        case.seed,
+        steps.join(","),
+        features.join(",")
+    ));
+    if arguments.timeout_factor != 1.0 {
+        words.push(format!("--timeout-factor={}", arguments.timeout_factor));
+    }
+    format!("amqp-conformance compare {}", words.join(" "))
+}

@@ -1,0 +1,335 @@
+//! The features that a sequence can do without.
+//!
+//! They serve three ends: a run leaves out what a broker lacks, a reduction leaves out what a
+//! difference does not need, and what is left then names the kind of the difference.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use amqp_codec::basic::Properties;
+use amqp_codec::conversation::Feature;
+use amqp_codec::{Limits, Method, Table, Value, queue};
+
+use super::sequence::{
+    Action, Message, Mode, Name, QueueType, Sequence, Settlement, method, short,
+};
+use crate::fuzz::{Broker, probe};
+
+pub(crate) type Features = BTreeSet<&'static str>;
+
+/// How to find out whether a broker has a feature.
+#[derive(Clone, Copy)]
+enum Probe {
+    /// A broker that lacks it does not say so.
+    Nothing,
+    Fuzzer(Feature),
+    /// A durable queue of this type, with this argument.
+    Argument(QueueType, &'static str, &'static str),
+    Method(fn(Name) -> Method<'static>),
+}
+use Probe::{Argument, Fuzzer, Nothing};
+use QueueType::{Classic, Quorum, Stream};
+
+#[rustfmt::skip]
+const FEATURES: &[(&str, Probe)] = &[
+    ("quorum", Argument(Quorum, "x-queue-type", "quorum")),
+    ("stream", Argument(Stream, "x-queue-type", "stream")),
+    ("transient-queues", Probe::Method(|queue| method!(queue::Declare { queue }))),
+    ("server-named-queues", Fuzzer(Feature::ServerNamedQueues)),
+    ("new-type", Nothing),
+    ("same-tag", Nothing),
+    ("exclusive", Nothing),
+    ("auto-delete", Nothing),
+    ("dead-letters", Argument(Classic, "x-dead-letter-exchange", "")),
+    ("x-dead-letter-strategy", Argument(Quorum, "x-dead-letter-strategy", "at-most-once")),
+    ("x-max-length", Argument(Classic, "x-max-length", "1")),
+    ("x-max-length-bytes", Argument(Classic, "x-max-length-bytes", "1")),
+    ("x-overflow", Argument(Classic, "x-overflow", "reject-publish")),
+    ("x-message-ttl", Argument(Classic, "x-message-ttl", "1000")),
+    ("x-expires", Argument(Classic, "x-expires", "3600000")),
+    ("x-max-priority", Argument(Classic, "x-max-priority", "5")),
+    ("x-single-active-consumer", Argument(Classic, "x-single-active-consumer", "true")),
+    ("x-delivery-limit", Argument(Quorum, "x-delivery-limit", "1")),
+    ("x-delayed-retry", Argument(Quorum, "x-delayed-retry-type", "disabled")),
+    ("x-consumer-timeout", Argument(Quorum, "x-consumer-timeout", "3600000")),
+    ("x-priority", Nothing),
+    ("x-stream-offset", Nothing),
+    ("alternate-exchange", Nothing),
+    ("other-arguments", Nothing),
+    ("direct-exchanges", Fuzzer(Feature::DirectExchanges)),
+    ("topic-exchanges", Fuzzer(Feature::TopicExchanges)),
+    ("headers-exchanges", Fuzzer(Feature::HeadersExchanges)),
+    ("exchange-bindings", Fuzzer(Feature::ExchangeBindings)),
+    ("binding-arguments", Nothing),
+    ("confirms", Fuzzer(Feature::Confirms)),
+    ("transactions", Fuzzer(Feature::Transactions)),
+    ("prefetch", Fuzzer(Feature::Prefetch)),
+    ("global-prefetch", Probe::Method(|_| method!(basic::Qos { prefetch_count: 1, global: true }))),
+    ("ack", Nothing),
+    ("nack", Fuzzer(Feature::Nack)),
+    ("reject", Nothing),
+    ("requeue", Nothing),
+    ("recover", Fuzzer(Feature::Recover)),
+    ("cancel", Nothing),
+    ("purge", Fuzzer(Feature::Purge)),
+    ("unbind", Fuzzer(Feature::Unbind)),
+    ("delete", Nothing),
+    ("republish", Nothing),
+    ("mandatory", Fuzzer(Feature::Mandatory)),
+    ("delivery-mode", Nothing),
+    ("priority", Nothing),
+    ("expiration", Nothing),
+    ("user-id", Fuzzer(Feature::UserId)),
+    ("other-properties", Nothing),
+    ("cc", Nothing),
+    ("bcc", Nothing),
+    ("headers", Nothing),
+    ("decimals", Nothing),
+];
+
+/// The arguments that a classic queue takes. A queue loses the others with its type.
+#[rustfmt::skip]
+const OF_CLASSIC_QUEUES: &[&str] = &[
+    "dead-letters", "x-max-length", "x-max-length-bytes", "x-overflow", "x-message-ttl", "x-expires",
+    "x-single-active-consumer",
+];
+
+pub(crate) fn all() -> impl Iterator<Item = &'static str> {
+    FEATURES.iter().map(|(name, _)| *name)
+}
+
+/// Why the broker lacks this feature, if it refuses the plainest use. A fault in that use is no
+/// lack: the sequences show it as a difference.
+pub(crate) async fn lack(broker: &Broker<'_>, feature: &str) -> Option<String> {
+    let (_, how) = FEATURES.iter().find(|(name, _)| *name == feature)?;
+    let queue: Name = short(&broker.new_prefix());
+    let lack: probe::Lack = match *how {
+        Nothing => None,
+        Fuzzer(feature) => probe::lack(broker, feature).await,
+        Probe::Method(method) => probe::refusal(broker, vec![method(queue)], None).await,
+        Argument(queue_type, key, text) => {
+            let number: Option<Value<'_>> = text.parse::<i32>().ok().map(Value::from);
+            let flag: Option<Value<'_>> = text.parse::<bool>().ok().map(Value::from);
+            let entries = [
+                (short(key), number.or(flag).unwrap_or(text.into())),
+                (short("x-queue-type"), queue_type.name().into()),
+            ];
+            let count: usize = if key == "x-queue-type" { 1 } else { 2 };
+            let arguments: Table<'static> = entries.into_iter().take(count).collect();
+            let declare = method!(queue::Declare {
+                queue,
+                durable: true,
+                arguments
+            });
+            probe::refusal(broker, vec![declare], None).await
+        }
+    }?;
+    (!lack.is_fault).then_some(lack.reason)
+}
+
+/// Takes all other features out of the sequence. Returns those that it still uses.
+pub(super) fn keep(allowed: &Features, sequence: &mut Sequence) -> Features {
+    let mut filter = Filter {
+        allowed,
+        used: Features::new(),
+        first: BTreeMap::new(),
+        tags: Vec::new(),
+    };
+    for mode in &mut sequence.clients {
+        match mode {
+            Mode::Confirms if !filter.keeps("confirms") => *mode = Mode::Plain,
+            Mode::Transactions if !filter.keeps("transactions") => *mode = Mode::Plain,
+            _ => {}
+        }
+    }
+    sequence.steps.retain_mut(|step| {
+        if let Some(declare) = &mut step.needs {
+            filter.queue(declare);
+        }
+        filter.action(&mut step.action)
+    });
+    filter.used
+}
+
+struct Filter<'a> {
+    allowed: &'a Features,
+    used: Features,
+    /// The first declaration of each name.
+    first: BTreeMap<Name, queue::Declare<'static>>,
+    /// The tags of the consumers so far.
+    tags: Vec<Name>,
+}
+
+impl Filter<'_> {
+    /// Notes a use of the feature, if it is allowed.
+    fn keeps(&mut self, feature: &str) -> bool {
+        let allowed: Option<&&'static str> = self.allowed.get(feature);
+        self.used.extend(allowed);
+        allowed.is_some()
+    }
+
+    fn flag(&mut self, flag: &mut bool, feature: &str) {
+        *flag = *flag && self.keeps(feature);
+    }
+
+    fn option<T>(&mut self, option: &mut Option<T>, feature: &str) {
+        option.take_if(|_| !self.keeps(feature));
+    }
+
+    fn arguments(&mut self, arguments: &mut Table<'static>) {
+        retain(arguments, |key| {
+            key == "x-queue-type" || self.keeps(of_argument(key))
+        });
+    }
+
+    /// Returns whether the step stays.
+    fn action(&mut self, action: &mut Action) -> bool {
+        match action {
+            Action::Send(method) => self.method(method),
+            Action::Publish(message) => {
+                self.message(message);
+                true
+            }
+            Action::Republish { .. } => self.keeps("republish"),
+            Action::Cancel { .. } => self.keeps("cancel"),
+            Action::Settle { how, .. } => match *how {
+                Settlement::Ack { .. } => self.keeps("ack"),
+                Settlement::Nack { requeue, .. } | Settlement::Reject { requeue } => {
+                    let is_kept = self.keeps(if requeue { "requeue" } else { "reject" });
+                    if is_kept && matches!(how, Settlement::Nack { .. }) && !self.keeps("nack") {
+                        *how = Settlement::Reject { requeue };
+                    }
+                    is_kept
+                }
+            },
+        }
+    }
+
+    fn method(&mut self, method: &mut Method<'static>) -> bool {
+        match method {
+            Method::QueueDeclare(declare) if declare.queue.is_empty() => {
+                self.queue(declare);
+                declare.exclusive = true;
+                return self.keeps("server-named-queues");
+            }
+            Method::QueueDeclare(declare) => self.queue(declare),
+            Method::ExchangeDeclare(declare) => {
+                let feature: String = format!("{}-exchanges", declare.kind);
+                if all().any(|known| known == feature) && !self.keeps(&feature) {
+                    declare.kind = short("fanout");
+                }
+                self.flag(&mut declare.auto_delete, "auto-delete");
+                self.arguments(&mut declare.arguments);
+            }
+            Method::BasicConsume(consume) => {
+                if self.tags.contains(&consume.consumer_tag) && !self.keeps("same-tag") {
+                    consume.consumer_tag = short(&format!("d{}", self.tags.len()));
+                }
+                self.tags.push(consume.consumer_tag.clone());
+                self.flag(&mut consume.exclusive, "exclusive");
+                self.arguments(&mut consume.arguments);
+            }
+            Method::QueueBind(bind) => {
+                retain(&mut bind.arguments, |_| self.keeps("binding-arguments"))
+            }
+            Method::QueueUnbind(unbind) => {
+                retain(&mut unbind.arguments, |_| self.keeps("binding-arguments"));
+                return self.keeps("unbind");
+            }
+            Method::ExchangeBind(bind) => {
+                retain(&mut bind.arguments, |_| self.keeps("binding-arguments"));
+                return self.keeps("exchange-bindings");
+            }
+            Method::ExchangeUnbind(unbind) => {
+                retain(&mut unbind.arguments, |_| self.keeps("binding-arguments"));
+                return self.keeps("exchange-bindings") && self.keeps("unbind");
+            }
+            Method::BasicQos(qos) => {
+                self.flag(&mut qos.global, "global-prefetch");
+                return self.keeps("prefetch");
+            }
+            Method::BasicAck(_) => return self.keeps("ack"),
+            Method::BasicNack(nack) => {
+                return self.keeps(if nack.requeue { "requeue" } else { "reject" })
+                    && self.keeps("nack");
+            }
+            Method::BasicRecover(_) => return self.keeps("recover"),
+            Method::QueuePurge(_) => return self.keeps("purge"),
+            Method::QueueDelete(_) | Method::ExchangeDelete(_) => return self.keeps("delete"),
+            Method::ConfirmSelect(_) => {
+                return self.keeps("transactions") && self.keeps("confirms");
+            }
+            Method::TxSelect(_) => return self.keeps("confirms") && self.keeps("transactions"),
+            Method::TxCommit(_) | Method::TxRollback(_) => return self.keeps("transactions"),
+            _ => {}
+        }
+        true
+    }
+
+    fn queue(&mut self, declare: &mut queue::Declare<'static>) {
+        let queue_type = QueueType::of(declare);
+        if queue_type != Classic && !self.keeps(queue_type.name()) {
+            retain(&mut declare.arguments, |key| {
+                OF_CLASSIC_QUEUES.contains(&of_argument(key))
+            });
+        }
+        self.arguments(&mut declare.arguments);
+        self.flag(&mut declare.exclusive, "exclusive");
+        self.flag(&mut declare.auto_delete, "auto-delete");
+        declare.durable = declare.durable || !(declare.exclusive || self.keeps("transient-queues"));
+        let first = self
+            .first
+            .entry(declare.queue.clone())
+            .or_insert(declare.clone())
+            .clone();
+        if QueueType::of(&first) != QueueType::of(declare) && !self.keeps("new-type") {
+            *declare = first;
+        }
+    }
+
+    fn message(&mut self, message: &mut Message) {
+        self.flag(&mut message.publish.mandatory, "mandatory");
+        let properties: &mut Properties<'static> = &mut message.properties;
+        self.option(&mut properties.delivery_mode, "delivery-mode");
+        self.option(&mut properties.priority, "priority");
+        self.option(&mut properties.expiration, "expiration");
+        self.option(&mut properties.user_id, "user-id");
+        self.option(&mut properties.timestamp, "other-properties");
+        for text in Message::free_texts(properties) {
+            self.option(text, "other-properties");
+        }
+        properties.headers = properties.headers.take().and_then(|raw| {
+            let mut headers: Table<'static> = raw.into_table(&Limits::default()).ok()?;
+            let was_empty = headers.is_empty();
+            let is_decimal = |value: &Value<'_>| matches!(value, Value::Decimal(_));
+            let decimals: Vec<String> = headers
+                .iter()
+                .filter(|(_, value)| is_decimal(value))
+                .map(|(key, _)| (&key).into())
+                .collect();
+            retain(&mut headers, |key| match key {
+                "CC" | "BCC" => self.keeps(&key.to_lowercase()),
+                _ if decimals.iter().any(|name| name == key) => self.keeps("decimals"),
+                _ => self.keeps("headers"),
+            });
+            (!headers.is_empty() || was_empty && self.keeps("headers")).then(|| headers.into())
+        });
+    }
+}
+
+fn of_argument(key: &str) -> &'static str {
+    match key {
+        "x-dead-letter-exchange" | "x-dead-letter-routing-key" => "dead-letters",
+        _ if key.starts_with("x-delayed-retry") => "x-delayed-retry",
+        _ => all()
+            .find(|feature| *feature == key)
+            .unwrap_or("other-arguments"),
+    }
+}
+
+fn retain(table: &mut Table<'static>, mut is_kept: impl FnMut(&str) -> bool) {
+    let kept: Table<'static> = table
+        .iter()
+        .filter(|(key, _)| is_kept(&key.to_string_lossy()))
+        .collect();
+    *table = kept;
+}

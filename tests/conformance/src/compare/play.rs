@@ -1,0 +1,374 @@
+//! Plays one sequence on two brokers, move by move, and collects the differences.
+//!
+//! A live broker works in the background, and does not say when it is done. The broker in memory
+//! has done everything when it answers. So it plays along even if two live brokers are compared,
+//! and shows what to wait for.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use tokio::time::sleep;
+
+use super::client::Endpoint;
+use super::features::{self, Features};
+use super::generator::generate;
+use super::kind::{Class, Kind};
+use super::player::{Move, Player};
+use super::seen::{Role, Seen, Symptom};
+use super::sequence::{Names, Sequence, Step, Trial};
+
+/// How many moves a step may take. A broker could cancel the watcher again and again.
+const MOVES_MAX: usize = 10;
+/// A busy machine makes each look slow, so the patience also lasts for so many looks.
+const LOOKS_MIN: usize = 6;
+/// The least pause after each move, when the broker in memory cannot show what to wait for.
+const UNGUIDED_PAUSE: Duration = Duration::from_millis(20);
+/// A broker can invent headers without end.
+const DIFFERENCES_MAX: usize = 100;
+
+/// A sequence, or a part of it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Case {
+    pub(crate) seed: u64,
+    /// The numbers of its steps. `None` stands for all.
+    pub(crate) steps: Option<Vec<usize>>,
+    pub(crate) features: Features,
+}
+
+impl Case {
+    /// The steps and features that both have.
+    pub(super) fn common(mut self, other: &Self) -> Self {
+        self.features
+            .retain(|feature| other.features.contains(feature));
+        if let (Some(ours), Some(theirs)) = (&mut self.steps, &other.steps) {
+            ours.retain(|step| theirs.contains(step));
+        }
+        self
+    }
+
+    /// The sequence, and the features that it uses.
+    fn sequence(&self, names: &Names) -> (Sequence, Features) {
+        let mut sequence: Sequence = generate(self.seed, names);
+        if let Some(numbers) = &self.steps {
+            sequence.steps.retain(|step| numbers.contains(&step.number));
+        }
+        let used: Features = features::keep(&self.features, &mut sequence);
+        (sequence, used)
+    }
+}
+
+/// How long to wait for a broker whose queues work in the background.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Pace {
+    /// How long an expected event may take. Only a move that differs waits this long.
+    pub(super) patience: Duration,
+    /// The time after each move for effects that no client can see.
+    pub(super) pause: Duration,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Difference {
+    /// What is known of its kind without a reduction.
+    pub(super) symptom: Kind,
+    /// Whether that says too little, so that the features of the case complete the kind.
+    pub(super) needs_features: bool,
+    /// The steps that were played, and the features that they use.
+    pub(crate) case: Case,
+    /// The moves in words. The last one differs.
+    pub(crate) moves: Vec<String>,
+    pub(crate) answers: [String; 2],
+}
+
+impl Difference {
+    pub(crate) fn kind(&self) -> Kind {
+        match self.needs_features {
+            true => self.with_features(),
+            false => self.symptom.clone(),
+        }
+    }
+
+    /// The narrowest kind that it may be of.
+    pub(super) fn with_features(&self) -> Kind {
+        self.symptom
+            .clone()
+            .with(self.case.features.iter().copied())
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Outcome {
+    /// The first of each symptom.
+    pub(super) differences: Vec<Difference>,
+    pub(super) moves: u64,
+    pub(super) deliveries: u64,
+    /// A connection has failed, so a broker may be gone.
+    pub(super) had_outage: bool,
+    pub(super) obstacle: Option<String>,
+}
+
+/// The brokers of a comparison.
+pub(crate) struct Brokers<'a> {
+    /// One or two. A single one is compared with `memory`.
+    pub(crate) live: Vec<Endpoint<'a>>,
+    pub(crate) memory: Endpoint<'a>,
+}
+
+struct Game<'a> {
+    case: &'a Case,
+    pace: Pace,
+    names: Names,
+    live: Vec<Player<'a>>,
+    memory: Player<'a>,
+    /// Whether the broker in memory is still in the state of the others.
+    is_guided: bool,
+    /// The numbers of the steps that were played, and their moves. Each trial begins them anew.
+    numbers: Vec<usize>,
+    moves: Vec<String>,
+    outcome: Outcome,
+}
+
+/// What comes after a step.
+#[derive(PartialEq, Eq)]
+enum Then {
+    NextStep,
+    NextTrial,
+    End,
+}
+
+/// Plays the case until its end, until the brokers are in different states, or until `stop` is
+/// set. Then it deletes what it has declared.
+pub(super) async fn play(
+    brokers: &Brokers<'_>,
+    case: &Case,
+    pace: Pace,
+    stop: &Cell<bool>,
+) -> Outcome {
+    let names: Names = names_on(&brokers.memory);
+    let steps: Vec<Step> = case.sequence(&names).0.steps;
+    let player = |endpoint| {
+        let names: Names = names_on(endpoint);
+        Player::new(endpoint, names.clone(), case.sequence(&names).0)
+    };
+    let mut game = Game {
+        case,
+        pace,
+        names,
+        live: brokers.live.iter().map(player).collect(),
+        memory: player(&brokers.memory),
+        is_guided: true,
+        numbers: Vec::new(),
+        moves: Vec::new(),
+        outcome: Outcome::default(),
+    };
+    let (mut trial, mut then): (Option<Trial>, Then) = (None, Then::NextStep);
+    for (index, step) in steps.iter().enumerate() {
+        if then == Then::End || stop.get() {
+            break;
+        } else if std::mem::replace(&mut trial, step.trial) != step.trial {
+            (game.numbers, game.moves) = (Vec::new(), Vec::new());
+        } else if then == Then::NextTrial {
+            continue;
+        }
+        then = game.step(index, step).await;
+    }
+    join_all(
+        game.live
+            .into_iter()
+            .chain([game.memory])
+            .map(Player::clean_up),
+    )
+    .await;
+    game.outcome
+}
+
+fn names_on(endpoint: &Endpoint<'_>) -> Names {
+    Names {
+        prefix: endpoint.broker.new_prefix() + "-",
+        user: endpoint.broker.target.user.clone(),
+        vhost: endpoint.broker.target.vhost.to_string_lossy().into_owned(),
+    }
+}
+
+impl<'a> Game<'a> {
+    fn players(&mut self) -> impl Iterator<Item = &mut Player<'a>> {
+        self.live
+            .iter_mut()
+            .chain(self.is_guided.then_some(&mut self.memory))
+    }
+
+    fn views(&self) -> [&Seen; 2] {
+        [
+            &self.live[0].seen,
+            &self.live.get(1).unwrap_or(&self.memory).seen,
+        ]
+    }
+
+    async fn step(&mut self, index: usize, step: &Step) -> Then {
+        for _ in 0..MOVES_MAX {
+            let moves: Option<Vec<Move>> = self
+                .players()
+                .map(|player| player.next_move(index))
+                .collect();
+            let Some(moves) = moves else {
+                break;
+            };
+            if self.numbers.last() != Some(&step.number) {
+                self.numbers.push(step.number);
+            }
+            let verb: String = moves[0].verb();
+            self.moves.push(self.live[0].describe(&moves[0]));
+            join_all(
+                self.players()
+                    .zip(moves)
+                    .map(|(player, next)| player.make(next)),
+            )
+            .await;
+            self.wait().await;
+            let then: Then = self.judge(&verb, step.trial).await;
+            self.players().for_each(Player::end_move);
+            if then != Then::NextStep {
+                return then;
+            }
+        }
+        Then::NextStep
+    }
+
+    /// Waits until the effects of a move are over.
+    async fn wait(&mut self) {
+        let (live, mut pace): (&mut [Player<'_>], Pace) = (&mut self.live, self.pace);
+        if self.is_guided {
+            self.memory.look_until_quiet().await;
+            let expected: &Seen = &self.memory.seen;
+            let is_behind = |player: &Player<'_>| {
+                !player.seen.agrees(expected) && player.seen.may_become(expected)
+            };
+            look_while(live, pace, |live| live.iter().any(is_behind)).await;
+            if live.iter().all(|player| player.seen.agrees(expected)) {
+                return;
+            }
+        }
+        // A report is to show all that the move does.
+        pace.pause = pace.pause.max(UNGUIDED_PAUSE);
+        look_while(
+            live,
+            pace,
+            |live| matches!(live, [one, other] if !one.seen.agrees(&other.seen)),
+        )
+        .await;
+    }
+
+    async fn judge(&mut self, verb: &str, trial: Option<Trial>) -> Then {
+        let [one, other] = self.views();
+        let (symptoms, words): (Vec<Symptom>, String) = (one.symptoms(other), one.outcome());
+        let has_diverged = one.divergence(other).is_some();
+        let is_refused = one.has(Role::Refusal) || one.has(Role::InternalError);
+        let deliveries: usize = one.texts(&[Role::Message]).len();
+        let had_outage = one.has(Role::Outage) || other.has(Role::Outage);
+        self.outcome.obstacle = one.obstacle.clone().or(other.obstacle.clone());
+        self.outcome.had_outage |= had_outage;
+        if self.outcome.obstacle.is_some() {
+            return Then::End;
+        }
+        self.outcome.moves += 1;
+        self.outcome.deliveries += deliveries as u64;
+        for symptom in symptoms {
+            self.add(symptom, verb, trial);
+        }
+        if let Some(last) = self.moves.last_mut().filter(|_| !words.is_empty()) {
+            *last += &format!(" -> {words}");
+        }
+        let is_astray = self.is_guided && self.live[0].seen.divergence(&self.memory.seen).is_some();
+        if self.views()[0].counts != self.views()[1].counts {
+            // The numbers of consumers would differ after each further move, at the cost of a wait.
+            self.players()
+                .for_each(|player| player.counts_consumers = false);
+        }
+        match trial {
+            _ if had_outage => Then::End,
+            Some(_) if has_diverged || is_astray => {
+                join_all(self.players().map(Player::disconnect)).await;
+                Then::NextTrial
+            }
+            Some(_) if is_refused => Then::NextTrial,
+            _ if has_diverged => Then::End,
+            _ => {
+                self.is_guided &=
+                    self.live.len() == 1 || self.live[0].seen.agrees(&self.memory.seen);
+                Then::NextStep
+            }
+        }
+    }
+
+    fn add(&mut self, symptom: Symptom, verb: &str, trial: Option<Trial>) {
+        let Symptom {
+            class,
+            name,
+            answers,
+        } = symptom;
+        let (word, needs_features): (&str, bool) = match class {
+            Class::Header => match header_group(&name) {
+                Some(group) => (group, false),
+                None => ("published", true),
+            },
+            Class::ReplyCode | Class::ReplyText => (verb, false),
+            Class::InternalError | Class::Answer => (verb, true),
+            Class::Count if name == "message-count" => (verb, true),
+            _ => (&name, true),
+        };
+        let subject: Option<&str> = trial
+            .filter(|_| needs_features || class == Class::ReplyCode)
+            .map(|trial| trial.subject);
+        let symptom: Kind = Kind::new(class).with([word]).with(subject);
+        let known: &mut Vec<Difference> = &mut self.outcome.differences;
+        if known.len() < DIFFERENCES_MAX && known.iter().all(|known| known.symptom != symptom) {
+            let mut case = Case {
+                steps: Some(self.numbers.clone()),
+                ..self.case.clone()
+            };
+            case.features = case.sequence(&self.names).1;
+            known.push(Difference {
+                symptom,
+                needs_features,
+                case,
+                moves: self.moves.clone(),
+                answers,
+            });
+        }
+    }
+}
+
+/// The name under which a header counts, unless it is one of those that the sequences publish.
+fn header_group(name: &str) -> Option<&str> {
+    let is_published =
+        ["h", "i"].contains(&name) || name.starts_with("own-") || name.starts_with("x-own");
+    let group: Option<&str> = ["x-first-death", "x-last-death"]
+        .into_iter()
+        .find(|group| name.starts_with(group));
+    (!is_published).then_some(group.unwrap_or(name))
+}
+
+/// Looks at least once, and again while something is pending and the patience lasts.
+async fn look_while(
+    players: &mut [Player<'_>],
+    pace: Pace,
+    is_pending: impl Fn(&[Player<'_>]) -> bool,
+) {
+    if !pace.pause.is_zero() {
+        join_all(players.iter_mut().map(Player::look)).await;
+        sleep(pace.pause).await;
+    }
+    let (began, mut wait) = (Instant::now(), Duration::from_millis(1));
+    for looks in 1.. {
+        // The time is taken before the look, so that a slow look does not use up the patience.
+        let is_last = looks >= LOOKS_MIN && began.elapsed() >= pace.patience;
+        join_all(players.iter_mut().map(Player::look)).await;
+        let is_cut_off =
+            |player: &Player<'_>| player.seen.has(Role::Outage) || player.seen.obstacle.is_some();
+        if is_last || players.iter().any(is_cut_off) || !is_pending(players) {
+            return;
+        }
+        sleep(wait).await;
+        wait = (wait * 2).min(pace.patience / 4);
+    }
+}

@@ -1,0 +1,367 @@
+//! Plays the steps of a sequence on one broker.
+//!
+//! What a step becomes depends on what the clients have seen. Two players with equal pasts make
+//! equal moves.
+
+mod races;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use amqp_codec::{Method, queue, table};
+
+use super::client::{Client, Endpoint};
+use super::describe;
+use super::seen::{Counts, Seen};
+use super::sequence::{
+    Action, Message, Mode, Names, QueueType, Sequence, Settlement, Step, method, short,
+};
+use super::working::{Channel, Held};
+use crate::record::Leftover;
+
+/// What one client sends, before the player looks at the effects.
+pub(super) struct Move {
+    client: usize,
+    method: Method<'static>,
+    /// The content of a publish.
+    message: Option<Message>,
+    /// The messages that it settles.
+    remark: String,
+}
+
+impl Move {
+    fn new(client: usize, method: impl Into<Method<'static>>) -> Self {
+        Self {
+            client,
+            method: method.into(),
+            message: None,
+            remark: String::new(),
+        }
+    }
+
+    fn publish(client: usize, message: Message) -> Self {
+        let publish = Self::new(client, message.publish.clone());
+        Self {
+            message: Some(message),
+            ..publish
+        }
+    }
+
+    pub(super) fn verb(&self) -> String {
+        self.method.id().to_string()
+    }
+}
+
+pub(super) struct Player<'a> {
+    /// What the last move has shown so far.
+    pub(super) seen: Seen,
+    pub(super) counts_consumers: bool,
+    endpoint: &'a Endpoint<'a>,
+    names: Names,
+    sequence: Sequence,
+    clients: Vec<Client<'a>>,
+    /// The client of the last move.
+    actor: usize,
+    /// The queues that have been declared, and not found missing since.
+    declared: BTreeMap<usize, queue::Declare<'static>>,
+    /// The first step that is not over.
+    next: usize,
+    /// The last steps that have declared their queue, and that have got a message to settle.
+    has_declared: Option<usize>,
+    has_fetched: Option<usize>,
+    watcher_has_limit: bool,
+    /// By client, the sort of work in its open transaction.
+    in_transaction: BTreeMap<usize, String>,
+    /// The clients with the queues from which they may hold deliveries.
+    readers: BTreeSet<(usize, usize)>,
+    leftovers: BTreeSet<Leftover>,
+}
+
+impl<'a> Player<'a> {
+    pub(super) fn new(endpoint: &'a Endpoint<'a>, names: Names, sequence: Sequence) -> Self {
+        let client = |(index, mode): (usize, &Mode)| {
+            let name: String = match index + 1 == sequence.clients.len() {
+                true => "watcher".to_owned(),
+                false => char::from(b'A' + index as u8).to_string(),
+            };
+            Client::new(name, endpoint, names.clone(), *mode)
+        };
+        Self {
+            clients: sequence.clients.iter().enumerate().map(client).collect(),
+            seen: Seen::default(),
+            counts_consumers: true,
+            endpoint,
+            names,
+            sequence,
+            actor: 0,
+            declared: BTreeMap::new(),
+            next: 0,
+            has_declared: None,
+            has_fetched: None,
+            watcher_has_limit: false,
+            in_transaction: BTreeMap::new(),
+            readers: BTreeSet::new(),
+            leftovers: BTreeSet::new(),
+        }
+    }
+
+    /// The next move of this step. A step can take several, if something must be done first.
+    pub(super) fn next_move(&mut self, index: usize) -> Option<Move> {
+        if let Some(watch) = self.watch() {
+            return Some(watch);
+        } else if index < self.next {
+            return None;
+        }
+        let step: Step = self.sequence.steps[index].clone();
+        let (wanted, is_last): (Move, bool) = self.resolve(&step)?;
+        if self.would_race(&wanted) {
+            return None;
+        } else if let Some(first) = self.must_precede(&wanted) {
+            return Some(first);
+        }
+        match wanted.method {
+            _ if is_last => self.next = index + 1,
+            Method::QueueDeclare(_) => self.has_declared = Some(step.number),
+            _ => self.has_fetched = Some(step.number),
+        }
+        Some(wanted)
+    }
+
+    /// What the watcher must send to read every stream. Only a delivery shows that a stream has
+    /// stored a message.
+    fn watch(&mut self) -> Option<Move> {
+        let watcher: usize = self.clients.len() - 1;
+        let channel: Option<&Channel> = self.clients[watcher].channel.as_ref();
+        let (index, declare) = self.declared.iter().find(|(index, declare)| {
+            let is_watched =
+                channel.is_some_and(|channel| channel.consumers.contains_key(&format!("w{index}")));
+            QueueType::of(declare) == QueueType::Stream && !is_watched
+        })?;
+        if !std::mem::replace(&mut self.watcher_has_limit, true) {
+            return Some(Move::new(
+                watcher,
+                method!(basic::Qos {
+                    prefetch_count: 1000
+                }),
+            ));
+        }
+        let consume: Method<'static> = method!(basic::Consume {
+            queue: declare.queue.clone(),
+            consumer_tag: short(&format!("w{index}")),
+            arguments: table! { "x-stream-offset" => "first" },
+        });
+        // A broker that has refused the watcher is not asked again.
+        channel.map(|_| Move::new(watcher, consume))
+    }
+
+    /// Fits a step to what the clients have. Also returns whether the step is over with this move.
+    fn resolve(&self, step: &Step) -> Option<(Move, bool)> {
+        if let Some(declare) = &step.needs
+            && let Some(queue) = self.sequence.queue_named(&declare.queue)
+            && !self.declared.contains_key(&queue)
+        {
+            let first = Move::new(self.sequence.queues[queue].home, declare.clone());
+            return (self.has_declared != Some(step.number)).then_some((first, false));
+        }
+        let workers: usize = self.clients.len() - 1;
+        let mut channels = (0..workers)
+            .map(|offset| (step.client + offset) % workers)
+            .filter_map(|client| Some((client, self.clients[client].channel.as_ref()?)));
+        let last: Move = match &step.action {
+            Action::Send(method) => Move::new(step.client, method.clone()),
+            Action::Publish(message) => Move::publish(step.client, (**message).clone()),
+            Action::Republish { queue } => {
+                let last: &Held = channels.find_map(|(_, channel)| {
+                    channel.received.values().max_by_key(|held| held.place())
+                })?;
+                let mut message: Message = last.message.clone();
+                message.publish.routing_key = queue.clone();
+                Move::publish(step.client, message)
+            }
+            Action::Cancel { pick } => {
+                let (client, channel) =
+                    channels.find(|(_, channel)| !channel.consumers.is_empty())?;
+                let tag: &String = channel
+                    .consumers
+                    .keys()
+                    .nth(pick % channel.consumers.len())?;
+                Move::new(
+                    client,
+                    method!(basic::Cancel {
+                        consumer_tag: short(tag)
+                    }),
+                )
+            }
+            &Action::Settle { pick, how } => {
+                match channels.find(|(_, channel)| !channel.held().is_empty()) {
+                    Some((client, channel)) => settle(client, &channel.held(), pick, how),
+                    None if self.has_fetched == Some(step.number) => return None,
+                    None => return Some((self.fetch(pick)?, false)),
+                }
+            }
+        };
+        Some((last, true))
+    }
+
+    /// Gets a message to settle, from a queue that has one.
+    fn fetch(&self, pick: usize) -> Option<Move> {
+        let is_filled = |(_, declare): &(&usize, &queue::Declare<'static>)| {
+            let counts: Option<&Counts> = self.seen.counts.get(&self.label(declare));
+            let allows_get = QueueType::of(declare) == QueueType::Classic
+                || declare.arguments.get_bool("x-single-active-consumer") != Some(true);
+            allows_get && counts.is_some_and(|counts| counts.ready > Some(0))
+        };
+        let filled: Vec<(&usize, &queue::Declare<'static>)> =
+            self.declared.iter().filter(is_filled).collect();
+        let (&queue, declare) = *filled.get(pick % filled.len().max(1))?;
+        let get: Method<'static> = method!(basic::Get {
+            queue: declare.queue.clone()
+        });
+        Some(Move::new(self.sequence.queues[queue].home, get))
+    }
+
+    fn label(&self, declare: &queue::Declare<'_>) -> String {
+        self.names.hide(&declare.queue.to_string_lossy())
+    }
+
+    /// The move in words. The first on a channel says how that was set up.
+    pub(super) fn describe(&self, next: &Move) -> String {
+        let client: &Client<'_> = &self.clients[next.client];
+        let mode: &str = match self.sequence.clients[next.client] {
+            Mode::Confirms if client.channel.is_none() => "confirm.select, then ",
+            Mode::Transactions if client.channel.is_none() => "tx.select, then ",
+            _ => "",
+        };
+        let what: String = match &next.message {
+            Some(message) => describe::publish(message),
+            None => describe::method(&next.method),
+        };
+        self.names
+            .hide(&format!("{}: {mode}{what}{}", client.name, next.remark))
+    }
+
+    pub(super) async fn make(&mut self, next: Move) {
+        (self.seen, self.actor) = (Seen::default(), next.client);
+        match &next.method {
+            Method::QueueDeclare(declare) if !declare.passive && !declare.queue.is_empty() => {
+                self.leftovers
+                    .insert(Leftover::Queue(declare.queue.clone()));
+                if let Some(queue) = self.sequence.queue_named(&declare.queue) {
+                    self.declared.entry(queue).or_insert(declare.clone());
+                }
+            }
+            Method::ExchangeDeclare(declare) if !declare.passive => {
+                self.leftovers
+                    .insert(Leftover::Exchange(declare.exchange.clone()));
+            }
+            _ => {}
+        }
+        self.note_work(&next);
+        let client: &mut Client<'_> = &mut self.clients[next.client];
+        match &next.message {
+            Some(message) => client.publish(message, &mut self.seen).await,
+            None => client.send(next.method, &mut self.seen).await,
+        };
+    }
+
+    /// Asks the client that acted, then the queues, then all who may have got something from them.
+    pub(super) async fn look(&mut self) {
+        self.clients[self.actor].catch_up(&mut self.seen).await;
+        self.seen.counts.clear();
+        for (&index, declare) in &self.declared {
+            let home: &mut Client<'_> = &mut self.clients[self.sequence.queues[index].home];
+            if let Some(ok) = home.probe(declare.queue.clone(), &mut self.seen).await {
+                let counts = Counts {
+                    ready: (QueueType::of(declare) != QueueType::Stream)
+                        .then_some(ok.message_count),
+                    consumers: self.counts_consumers.then_some(ok.consumer_count),
+                };
+                self.seen.counts.insert(self.label(declare), counts);
+            }
+        }
+        self.catch_up().await;
+    }
+
+    async fn catch_up(&mut self) {
+        for (index, client) in self.clients.iter_mut().enumerate() {
+            if index == self.actor || client.has_consumers() {
+                client.catch_up(&mut self.seen).await;
+            }
+        }
+    }
+
+    /// For the broker in memory, which has done all its work when it answers.
+    pub(super) async fn look_until_quiet(&mut self) {
+        self.look().await;
+        loop {
+            let before: usize = self.seen.texts(&[]).len();
+            self.catch_up().await;
+            if self.seen.texts(&[]).len() == before {
+                return;
+            }
+        }
+    }
+
+    pub(super) fn end_move(&mut self) {
+        let (names, counts) = (&self.names, &self.seen.counts);
+        self.declared.retain(|_, declare| {
+            counts.contains_key(&names.hide(&declare.queue.to_string_lossy()))
+        });
+        for client in &mut self.clients {
+            client.step += 1;
+        }
+    }
+
+    pub(super) async fn disconnect(&mut self) {
+        for client in &mut self.clients {
+            client.close().await;
+        }
+    }
+
+    pub(super) async fn clean_up(mut self) {
+        self.disconnect().await;
+        let leftovers: Vec<Leftover> = self.leftovers.into_iter().collect();
+        self.endpoint.broker.clean_up(&leftovers).await;
+    }
+}
+
+/// Settles one of these deliveries, of which there is at least one.
+fn settle(client: usize, held: &[&Held], pick: usize, how: Settlement) -> Move {
+    let multiple = matches!(
+        how,
+        Settlement::Ack { multiple: true } | Settlement::Nack { multiple: true, .. }
+    );
+    let picked: &Held = held[pick % held.len()];
+    let together = || held.iter().filter(|other| other.step == picked.step);
+    // Deliveries that came together in several lanes have no fixed order, so `multiple` covers all.
+    let delivery_tag: u64 = match multiple && together().any(|other| other.lane != picked.lane) {
+        true => together()
+            .map(|other| other.tag)
+            .max()
+            .unwrap_or(picked.tag),
+        false => picked.tag,
+    };
+    let covered: Vec<String> = held
+        .iter()
+        .filter(|other| other.tag == delivery_tag || multiple && other.tag < delivery_tag)
+        .map(|held| describe::body(&held.message.body))
+        .collect();
+    let method: Method<'static> = match how {
+        Settlement::Ack { .. } => method!(basic::Ack {
+            delivery_tag,
+            multiple
+        }),
+        Settlement::Nack { requeue, .. } => method!(basic::Nack {
+            delivery_tag,
+            multiple,
+            requeue
+        }),
+        Settlement::Reject { requeue } => method!(basic::Reject {
+            delivery_tag,
+            requeue
+        }),
+    };
+    Move {
+        remark: format!(" for {}", covered.join(", ")),
+        ..Move::new(client, method)
+    }
+}

@@ -1,0 +1,187 @@
+//! What a sequence is made of. Nothing here knows what a broker answers.
+
+use amqp_codec::basic::Properties;
+use amqp_codec::{Method, ShortStr, basic, queue};
+
+pub(super) type Name = ShortStr<'static>;
+
+/// How a client sets up its channel, each time that it opens it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    Plain,
+    Confirms,
+    Transactions,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum QueueType {
+    Classic,
+    Quorum,
+    Stream,
+}
+
+impl QueueType {
+    pub(super) fn of(declare: &queue::Declare<'_>) -> Self {
+        match declare.arguments.get_str("x-queue-type") {
+            Some("quorum") => Self::Quorum,
+            Some("stream") => Self::Stream,
+            _ => Self::Classic,
+        }
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Classic => "classic",
+            Self::Quorum => "quorum",
+            Self::Stream => "stream",
+        }
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Sequence {
+    /// Each client has a connection with one channel. The last client only watches streams.
+    pub(super) clients: Vec<Mode>,
+    pub(super) queues: Vec<Queue>,
+    pub(super) steps: Vec<Step>,
+}
+
+impl Sequence {
+    pub(super) fn queue_named(&self, name: &Name) -> Option<usize> {
+        self.queues.iter().position(|queue| queue.name == *name)
+    }
+
+    /// Whether dead letters of one queue can reach another, directly or through further queues.
+    pub(super) fn feeds(&self, from: usize, to: usize) -> bool {
+        std::iter::successors(self.queues[to].source, |&queue| self.queues[queue].source)
+            .take(self.queues.len())
+            .any(|source| source == from)
+    }
+}
+
+/// What holds for a name in the whole sequence, whichever type its queue has.
+#[derive(Debug, Clone)]
+pub(super) struct Queue {
+    pub(super) name: Name,
+    /// The client that declares it.
+    pub(super) home: usize,
+    /// The queue that sends its dead letters here. Two ways into a queue would race, so there is
+    /// at most one source, and a queue that has one is not bound to the exchanges of the clients.
+    pub(super) source: Option<usize>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Step {
+    /// Its place in the whole sequence, from 1.
+    pub(super) number: usize,
+    pub(super) client: usize,
+    /// A queue that is declared first, if it does not exist.
+    pub(super) needs: Option<queue::Declare<'static>>,
+    pub(super) action: Action,
+    pub(super) trial: Option<Trial>,
+}
+
+/// A few steps that try one edge value, with names of their own. A trial ends at a refusal or a
+/// difference, and the sequence goes on with the next trial.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Trial {
+    pub(super) number: usize,
+    /// The argument or field that has the value.
+    pub(super) subject: &'static str,
+}
+
+/// `pick` chooses among what the clients have when the step is played. If they have nothing, a
+/// settlement gets a message first, and other steps are left out.
+#[derive(Debug, Clone)]
+pub(super) enum Action {
+    Send(Method<'static>),
+    Publish(Box<Message>),
+    /// Publishes the last delivery of a channel, with the headers that the broker has added.
+    Republish {
+        queue: Name,
+    },
+    Cancel {
+        pick: usize,
+    },
+    Settle {
+        pick: usize,
+        how: Settlement,
+    },
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Message {
+    pub(super) publish: basic::Publish<'static>,
+    pub(super) properties: Properties<'static>,
+    pub(super) body: Vec<u8>,
+}
+
+impl Message {
+    /// The properties that mean nothing to a broker.
+    pub(super) fn free_texts<'p>(
+        properties: &'p mut Properties<'static>,
+    ) -> [&'p mut Option<Name>; 8] {
+        [
+            &mut properties.content_type,
+            &mut properties.content_encoding,
+            &mut properties.correlation_id,
+            &mut properties.reply_to,
+            &mut properties.message_id,
+            &mut properties.kind,
+            &mut properties.app_id,
+            &mut properties.cluster_id,
+        ]
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Settlement {
+    Ack { multiple: bool },
+    Nack { multiple: bool, requeue: bool },
+    Reject { requeue: bool },
+}
+
+/// What differs between two brokers by necessity.
+#[derive(Debug, Clone)]
+pub(super) struct Names {
+    /// What the names of all queues and exchanges begin with.
+    pub(super) prefix: String,
+    pub(super) user: String,
+    pub(super) vhost: String,
+}
+
+impl Names {
+    /// A name that nobody else on the broker has.
+    pub(super) fn own(&self, name: &str) -> Name {
+        short(&format!("{}{name}", self.prefix))
+    }
+
+    /// Takes these names out of a text, and the random part of a name that the broker has made.
+    pub(super) fn hide(&self, text: &str) -> String {
+        let text: String = text
+            .replace(&self.prefix, "")
+            .replace(&format!("vhost '{}'", self.vhost), "vhost 'VHOST'")
+            .replace(&format!("'{}'", self.user), "'USER'");
+        let is_random = |char: char| char.is_ascii_alphanumeric() || "-_".contains(char);
+        let mut parts = text.split("amq.gen-");
+        let first: String = parts.next().unwrap_or_default().to_owned();
+        parts.fold(first, |text, part| {
+            text + "amq.gen" + part.trim_start_matches(is_random)
+        })
+    }
+}
+
+pub(super) fn short(text: &str) -> Name {
+    ShortStr::cut(text).into_owned()
+}
+
+/// A method whose other fields have their defaults: `method!(basic::Get { queue })`.
+macro_rules! method {
+    ($class:ident::$method:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {
+        amqp_codec::Method::from(amqp_codec::$class::$method {
+            $($field $(: $value)?,)*
+            ..Default::default()
+        })
+    };
+}
+pub(super) use method;
