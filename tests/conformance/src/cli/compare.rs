@@ -37,15 +37,10 @@ pub(super) struct CompareArguments {
     url: String,
     /// Compares with this live broker instead of the one in memory. Without a password in the URL,
     /// it is that in the variable AMQP_CONFORMANCE_WITH_PASSWORD, or guest.
-    #[arg(long, value_name = "URL")]
+    #[arg(long, value_name = "URL", conflicts_with = "like")]
     with: Option<String>,
     /// What the broker in memory behaves like: RabbitMQ 4.0 or 4.3, lavinmq or robustmq.
-    #[arg(
-        long,
-        value_name = "VERSION",
-        default_value = "4.3",
-        conflicts_with = "with"
-    )]
+    #[arg(long, value_name = "VERSION", default_value = "4.3")]
     like: Version,
     /// Begins no further sequence after this time [default: 25, or no limit with --sequences]
     #[arg(long, value_parser = value_parser!(u64).range(1..))]
@@ -57,13 +52,8 @@ pub(super) struct CompareArguments {
     #[arg(long, value_name = "NUMBER")]
     seed: Option<u64>,
     /// Plays only these steps of one sequence, as the report of a difference prints them.
-    #[arg(
-        long,
-        value_name = "NUMBER,...",
-        value_delimiter = ',',
-        requires = "seed"
-    )]
-    #[arg(conflicts_with_all = ["seconds", "sequences"])]
+    #[arg(long, value_name = "NUMBER,...", value_delimiter = ',')]
+    #[arg(requires = "seed", conflicts_with_all = ["seconds", "sequences"])]
     steps: Option<Vec<usize>>,
     /// A file with kinds of differences that do not fail the run, one on a line. # begins a remark.
     #[arg(long, value_name = "FILE")]
@@ -128,11 +118,9 @@ impl CompareArguments {
 fn read_accepted(path: &Path) -> Result<Vec<Kind>, Complaint> {
     let text: String =
         input::read(path, ACCEPT_MAX_MIB).map_err(|error| Complaint::file(path, error))?;
-    let lines = text
-        .split('\n')
-        .flat_map(|line| line.trim_end().split('\r'))
-        .zip(1..);
-    lines
+    text.lines()
+        .flat_map(|line| line.split('\r'))
+        .zip(1..)
         .map(|(line, number)| (line.split('#').next().unwrap_or_default().trim(), number))
         .filter(|(name, _)| !name.is_empty())
         .map(|(name, number): (&str, usize)| {
@@ -161,17 +149,13 @@ pub(super) async fn run(
     let mut compared: Vec<Compared> = Vec::new();
     for target in &targets {
         let name: String = cut(&broker_at(target, arguments.timeout_factor).await?, 60);
-        compared.push(Compared {
-            name,
-            url: Some(target.url()),
-        });
+        let url: Option<String> = Some(target.url());
+        compared.push(Compared { name, url });
     }
     let memory: amqp_broker::Broker = start_in_memory(arguments, &compared).await?;
     if arguments.with.is_none() {
-        compared.push(Compared {
-            name: format!("in-memory {}", arguments.like),
-            url: None,
-        });
+        let name: String = format!("in-memory {}", arguments.like);
+        compared.push(Compared { name, url: None });
     }
     let in_memory: Target = target(&memory.url())?;
     let mut brokers = Brokers {
@@ -181,12 +165,8 @@ pub(super) async fn run(
     for target in &targets {
         brokers.live.push(endpoint(arguments, target).await);
     }
-    let mut report = Report::new(
-        compared,
-        arguments
-            .seed
-            .unwrap_or_else(|| rand::random::<u32>().into()),
-    );
+    let seed: u64 = arguments.seed.unwrap_or(rand::random::<u32>().into());
+    let mut report = Report::new(compared, seed);
     say(out, &report.heading())?;
     let search = Search::new(&brokers, accepted, arguments.jobs, arguments.timeout_factor);
     let searched: Result<(), Complaint> = tokio::select! {
@@ -194,12 +174,8 @@ pub(super) async fn run(
         complaint = interrupt(&search.stop) => Err(complaint),
         never = tick(&search) => match never {},
     };
-    for warning in brokers
-        .live
-        .iter()
-        .filter_map(|endpoint| endpoint.broker.warning())
-    {
-        say(out, &warning)?;
+    for endpoint in &brokers.live {
+        say(out, &endpoint.broker.warning().unwrap_or_default())?;
     }
     searched?;
     finish(arguments, &targets, &search, report, out)
@@ -257,22 +233,18 @@ async fn compare(
         let lacks: Vec<(&str, String)> = answers.flat_map(stream::iter).collect().await;
         for (feature, reason) in lacks {
             features.remove(feature);
-            report.left_out.push(LeftOut {
-                feature,
-                reason: format!("{name}: {}", cut(&reason, 120)),
-            });
+            let reason: String = format!("{name}: {}", cut(&reason, 120));
+            report.left_out.push(LeftOut { feature, reason });
         }
     }
-    let reduce_time = Duration::from_secs(if arguments.steps.is_some() {
-        0
-    } else {
-        arguments.reduce_seconds
-    });
+    let reduce_time: Duration = match arguments.steps {
+        Some(_) => Duration::ZERO,
+        None => Duration::from_secs(arguments.reduce_seconds),
+    };
     let said: Result<(), Complaint> = say(out, &report.left_out_lines());
     if said.is_ok() {
-        search
-            .run(arguments.cases(report.seed, features), reduce_time)
-            .await;
+        let cases = arguments.cases(report.seed, features);
+        search.run(cases, reduce_time).await;
     }
     for endpoint in &brokers.live {
         endpoint.broker.sweep().await;
@@ -289,25 +261,13 @@ fn finish(
     out: &mut impl Write,
 ) -> Result<ExitCode, Complaint> {
     let findings = search.findings.take();
+    // A reduced case shows its own difference, which may need no message.
+    let needs_delivery = findings.kinds.is_empty() && arguments.steps.is_none();
+    let is_void = findings.moves == 0 || needs_delivery && findings.deliveries == 0;
     let complaint: Option<Complaint> = match &findings.obstacle {
-        Some(obstacle) => Some(Complaint::unfit(format_args!(
-            "the broker stops the run: {obstacle}"
-        ))),
+        Some(obstacle) => Some(Complaint::unfit(obstacle)),
         None if search.stop.get() => Some(Complaint::new(1, "the run was interrupted")),
-        None if findings.moves == 0 => Some(Complaint::new(
-            1,
-            "the run proves nothing: no step was compared",
-        )),
-        None if findings.deliveries == 0
-            && findings.kinds.is_empty()
-            && arguments.steps.is_none() =>
-        {
-            Some(Complaint::new(
-                1,
-                "the run proves nothing: no delivery was compared",
-            ))
-        }
-        None => None,
+        None => is_void.then(|| Complaint::new(1, "the run proves nothing: no delivery came")),
     };
     report.error = complaint.as_ref().map(|complaint| complaint.text.clone());
     report.add(arguments, targets, findings);
@@ -318,18 +278,12 @@ fn finish(
         write(path, escape::json(&json))
     });
     let junit = arguments.junit.as_deref().map(|path| {
-        write(
-            path,
-            report
-                .junit()
-                .map_err(|error| Complaint::file(path, error))?,
-        )
+        let xml: Result<String, _> = report.junit();
+        write(path, xml.map_err(|error| Complaint::file(path, error))?)
     });
     say(out, &report.text(targets))?;
-    [json, junit]
-        .into_iter()
-        .flatten()
-        .collect::<Result<(), Complaint>>()?;
+    json.transpose()?;
+    junit.transpose()?;
     match complaint {
         Some(complaint) => Err(complaint),
         None if report.differences.is_empty() => Ok(ExitCode::SUCCESS),

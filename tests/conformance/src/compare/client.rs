@@ -1,7 +1,9 @@
 //! A client with one working channel. It notes what it receives, and opens again what was closed.
 
 use amqp_codec::observer::{self, Side};
-use amqp_codec::{Method, ReplyCode, ShortStr, basic, channel, connection, queue};
+use amqp_codec::{Method, ReplyCode, ShortStr, basic, queue};
+
+use amqp_wire::Event::Eof;
 
 use super::describe;
 use super::kind::Class;
@@ -16,6 +18,7 @@ use crate::limit;
 const PROBE: u16 = 2;
 /// No step leads to so many methods before an answer.
 const METHODS_MAX: usize = 1000;
+const FEWER: &str = "a lower --jobs needs less";
 /// The tag of no consumer.
 const NOBODY: &str = "nobody";
 
@@ -29,13 +32,10 @@ pub(crate) struct Endpoint<'a> {
 impl<'a> Endpoint<'a> {
     pub(crate) async fn new(broker: Broker<'a>) -> Self {
         let flow: Method<'static> = method!(channel::Flow { active: true });
-        let barrier: Method<'static> = match probe::refusal(&broker, vec![flow.clone()], None).await
-        {
-            None => flow,
-            Some(_) => method!(basic::Cancel {
-                consumer_tag: short(NOBODY)
-            }),
-        };
+        let consumer_tag: Name = short(NOBODY);
+        let lack: Option<probe::Lack> = probe::refusal(&broker, vec![flow.clone()], None).await;
+        let barrier: Method<'static> =
+            lack.map_or(flow, |_| method!(basic::Cancel { consumer_tag }));
         Self { broker, barrier }
     }
 }
@@ -81,9 +81,10 @@ impl<'a> Client<'a> {
             match Socket::open(&self.endpoint.broker).await {
                 Ok(socket) => self.socket = Some(socket),
                 Err(failure) if failure.found == "connection.close 530" => {
-                    seen.obstacle = Some(format!(
-                        "a connection is refused ({failure}); a lower --jobs needs fewer"
-                    ));
+                    self.stop_run(
+                        format!("a connection is refused ({failure}); {FEWER}"),
+                        seen,
+                    );
                 }
                 Err(failure) => self.give_up(format!("no connection: {}", failure.found), seen),
             }
@@ -182,12 +183,9 @@ impl<'a> Client<'a> {
         for _ in 0..METHODS_MAX {
             let event: amqp_wire::Event = self.socket.as_mut()?.next().await;
             let (amqp_wire::Event::Frame(frame), Some(method)) = (&event, event.method()) else {
-                let text: String = if event.is_end() {
-                    "the end of the connection".to_owned()
-                } else {
-                    event.to_string()
-                };
-                self.give_up(text, seen);
+                // Whether a connection is reset depends on what the broker had not read yet.
+                let event = if event.is_end() { Eof } else { event };
+                self.give_up(event.to_string(), seen);
                 return None;
             };
             let number: u16 = frame.channel;
@@ -203,7 +201,7 @@ impl<'a> Client<'a> {
                     }
                 }
                 Method::ConnectionBlocked(blocked) => {
-                    seen.obstacle = Some(format!("it has an alarm ({})", blocked.reason));
+                    self.stop_run(format!("it has an alarm ({})", blocked.reason), seen);
                     self.forget_connection();
                 }
                 Method::BasicCancelOk(ok) if ok.consumer_tag == NOBODY => return Some(method),
@@ -227,24 +225,27 @@ impl<'a> Client<'a> {
     /// The broker closes this channel or the connection, or answers the client's close.
     async fn end(&mut self, number: u16, close: &Method<'static>, seen: &mut Seen) {
         if let Some(text) = limit::reached(close) {
-            seen.obstacle = Some(format!(
-                "a limit is reached ({text}); a lower --jobs needs less"
-            ));
+            self.stop_run(format!("a limit is reached ({text}); {FEWER}"), seen);
         }
-        match (close, &mut self.socket) {
-            (Method::ConnectionClose(_), Some(socket)) => {
-                socket.send(0, method!(connection::CloseOk {})).await
+        let name: String = close.id().to_string();
+        let event: Event = match (close, &mut self.socket) {
+            (Method::ConnectionClose(close), Some(socket)) => {
+                socket.send(0, method!(connection::CloseOk {})).await;
+                let blamed: [u16; 2] = [close.class_id, close.method_id];
+                self.refusal(name, close.reply_code, &close.reply_text, blamed)
             }
-            (Method::ChannelClose(_), Some(socket)) => {
-                socket.send(number, method!(channel::CloseOk {})).await
+            (Method::ChannelClose(close), Some(socket)) => {
+                socket.send(number, method!(channel::CloseOk {})).await;
+                let blamed: [u16; 2] = [close.class_id, close.method_id];
+                self.refusal(name, close.reply_code, &close.reply_text, blamed)
             }
-            _ => {}
-        }
+            _ => Event::new(Role::Answer, name),
+        };
         if number == PROBE {
             self.probe_is_open = false;
             return;
         }
-        seen.note(&self.name, self.closing(close));
+        seen.note(&self.name, event);
         seen.forget_consumers(&self.name);
         self.channel = None;
         if number == 0 {
@@ -252,52 +253,23 @@ impl<'a> Client<'a> {
         }
     }
 
-    fn closing(&self, close: &Method<'static>) -> Event {
-        let name: String = close.id().to_string();
-        let (Method::ChannelClose(channel::Close {
-            reply_code,
-            reply_text,
-            class_id,
-            method_id,
-            ..
-        })
-        | Method::ConnectionClose(connection::Close {
-            reply_code,
-            reply_text,
-            class_id,
-            method_id,
-            ..
-        })) = close
-        else {
-            return Event::new(Role::Answer, name);
-        };
+    fn refusal(&self, name: String, code: ReplyCode, text: &Name, blamed: [u16; 2]) -> Event {
+        let text: String = self.names.hide(&text.to_string_lossy());
         // Erlang breaks a long value into lines, at places that depend on the names.
-        let whole: String = self
-            .names
-            .hide(&reply_text.to_string_lossy())
-            .lines()
-            .map(str::trim_start)
-            .collect();
-        // The rest of such a text describes the configuration of the node.
-        let deprecation: Option<&str> = whole
-            .split_inclusive(probe::DEPRECATED)
-            .next()
-            .filter(|start| start.ends_with(probe::DEPRECATED));
-        let is_fault = *reply_code == ReplyCode::INTERNAL_ERROR && deprecation.is_none();
-        Event::new(
-            if is_fault {
-                Role::InternalError
-            } else {
-                Role::Refusal
-            },
-            name,
-        )
-        .with(
-            Class::ReplyCode,
-            "",
-            format!("{} at method {class_id}.{method_id}:", reply_code.0),
-        )
-        .with(Class::ReplyText, "", deprecation.unwrap_or(&whole))
+        let text: String = text.lines().map(str::trim_start).collect();
+        let (role, text): (Role, &str) = match text.find(probe::DEPRECATED) {
+            // The rest of such a text describes the configuration of the node.
+            Some(start) => (Role::Refusal, &text[..start + probe::DEPRECATED.len()]),
+            None if code == ReplyCode::INTERNAL_ERROR => (Role::InternalError, &text),
+            None => (Role::Refusal, &text),
+        };
+        let code: String = format!("{} at method {}.{}:", code.0, blamed[0], blamed[1]);
+        let event: Event = Event::new(role, name).with(Class::ReplyCode, "", code);
+        event.with(Class::ReplyText, "", text)
+    }
+
+    fn stop_run(&self, reason: String, seen: &mut Seen) {
+        seen.obstacle = Some(format!("{}: {reason}", self.endpoint.broker.target));
     }
 
     fn give_up(&mut self, reason: String, seen: &mut Seen) {
@@ -326,30 +298,24 @@ impl<'a> Client<'a> {
             match event {
                 observer::Event::PublishEnded(publish) => confirmed.extend(publish.number),
                 observer::Event::Delivered(delivery) => {
-                    let (step, lane, message) = (self.step, lane.clone(), message.clone());
-                    channel.received.insert(
-                        delivery.tag,
-                        Held {
-                            step,
-                            lane,
-                            tag: delivery.tag,
-                            message,
-                        },
-                    );
+                    let held = Held {
+                        step: self.step,
+                        lane: lane.clone(),
+                        tag: delivery.tag,
+                        message: message.clone(),
+                    };
+                    channel.received.insert(delivery.tag, held);
                 }
                 _ => {}
             }
         }
         for mut event in events(channel, method, &message, confirmed) {
             event.text = self.names.hide(&event.text);
-            for ((_, name), value) in &mut event.details {
-                let is_user =
-                    name == "user-id" && *value == format!("{:?}", short(&self.names.user));
-                *value = if is_user {
-                    "USER".to_owned()
-                } else {
-                    self.names.hide(value)
-                };
+            for value in event.details.values_mut() {
+                *value = self.names.hide(value);
+            }
+            if message.properties.user_id == Some(short(&self.names.user)) {
+                event = event.with(Class::Property, "user-id", "USER");
             }
             seen.note(&lane, event);
         }
@@ -371,60 +337,36 @@ fn events(
             .with(Class::Delivery, "exchange", format!("{exchange:?}"))
             .with(Class::Delivery, "routing-key", format!("{key:?}"))
     };
+    let mut delivery = |event: Event, tag: u64, redelivered: bool| {
+        let event: Event = event.with(Class::Delivery, "redelivered", redelivered);
+        event.with(Class::Delivery, "delivery-tag", channel.count(tag))
+    };
+    // One event for each publish, however the broker has grouped the confirms. The number in the
+    // frame counts even if it was not open.
+    let mut confirms = |named: u64| {
+        confirmed.push(named);
+        confirmed.dedup();
+        let texts = confirmed
+            .iter()
+            .map(|number| format!("{} for publish {number}", method.id()));
+        texts.map(|text| Event::new(Role::Confirm, text)).collect()
+    };
     let answer = Event::new(Role::Answer, method.id().to_string());
     vec![match method {
-        Method::BasicDeliver(basic::Deliver {
-            delivery_tag,
-            redelivered,
-            exchange,
-            routing_key,
-            ..
-        })
-        | Method::BasicGetOk(basic::GetOk {
-            delivery_tag,
-            redelivered,
-            exchange,
-            routing_key,
-            ..
-        }) => {
-            let mut event: Event = content("", exchange, routing_key).with(
-                Class::Delivery,
-                "redelivered",
-                redelivered,
-            );
-            if let Some(remark) = channel.count(*delivery_tag) {
-                event = event.with(Class::Delivery, "delivery-tag", remark);
-            }
-            match method {
-                Method::BasicGetOk(ok) => {
-                    event.with(Class::Count, "message-count", ok.message_count)
-                }
-                _ => event,
-            }
+        Method::BasicDeliver(deliver) => {
+            let event: Event = content("", &deliver.exchange, &deliver.routing_key);
+            delivery(event, deliver.delivery_tag, deliver.redelivered)
         }
-        Method::BasicReturn(returned) => {
-            content(" back", &returned.exchange, &returned.routing_key)
-                .with(
-                    Class::ReplyCode,
-                    "",
-                    format!("with {}", returned.reply_code.0),
-                )
-                .with(Class::ReplyText, "", &returned.reply_text)
+        Method::BasicGetOk(ok) => {
+            let event: Event = content("", &ok.exchange, &ok.routing_key);
+            let event: Event = event.with(Class::Count, "message-count", ok.message_count);
+            delivery(event, ok.delivery_tag, ok.redelivered)
         }
-        // One event for each publish, however the broker has grouped the confirms. The number in
-        // the frame counts even if it was not open.
-        Method::BasicAck(basic::Ack { delivery_tag, .. })
-        | Method::BasicNack(basic::Nack { delivery_tag, .. }) => {
-            confirmed.push(*delivery_tag);
-            confirmed.dedup();
-            let confirm = |number: &u64| {
-                Event::new(
-                    Role::Confirm,
-                    format!("{} for publish {number}", method.id()),
-                )
-            };
-            return confirmed.iter().map(confirm).collect();
-        }
+        Method::BasicReturn(back) => content(" back", &back.exchange, &back.routing_key)
+            .with(Class::ReplyCode, "", format!("with {}", back.reply_code.0))
+            .with(Class::ReplyText, "", &back.reply_text),
+        Method::BasicAck(ack) => return confirms(ack.delivery_tag),
+        Method::BasicNack(nack) => return confirms(nack.delivery_tag),
         Method::BasicCancel(basic::Cancel { consumer_tag, .. })
         | Method::BasicCancelOk(basic::CancelOk { consumer_tag }) => {
             channel.consumers.remove(&String::from(consumer_tag));

@@ -56,11 +56,7 @@ const VERBS: &[(Verb, usize, Option<Theme>)] = &[
     (|generator| generator.settle_some(), 24, None),
     (|generator| generator.consume(), 8, Some(Theme::Reuse)),
     (|generator| generator.get(), 8, None),
-    (
-        |generator| generator.overfill(),
-        2,
-        Some(Theme::DeadLetters),
-    ),
+    (|generator| generator.kill(), 1, Some(Theme::DeadLetters)),
     (
         |generator| generator.republish(),
         1,
@@ -153,7 +149,13 @@ impl Generator<'_> {
         self.plan_queues();
         self.set_up();
         let verbs: Vec<Verb> = self.choose_verbs();
-        let end: usize = self.sequence.steps.len() + 25 + self.dice.below(21);
+        let end: usize = self.sequence.steps.len() + 15 + self.dice.below(31);
+        for queue in 0..self.plans.len() {
+            if self.theme == Theme::DeadLetters && self.dice.percent(75) {
+                self.turn_to(queue);
+                self.kill();
+            }
+        }
         while self.sequence.steps.len() < end {
             let queue: usize = self.dice.below(self.plans.len());
             self.turn_to(queue);
@@ -212,6 +214,7 @@ impl Generator<'_> {
         self.sequence.steps.push(Step {
             number: self.sequence.steps.len() + 1,
             client: self.client,
+            queue: self.queue,
             needs,
             action,
             trial: self.trial,
@@ -410,6 +413,22 @@ impl Generator<'_> {
             ]);
             let pick: usize = self.dice.below(1000);
             self.push(0, Action::Settle { pick, how });
+        }
+    }
+
+    /// Makes messages die in the queue, if they can, and looks at where they go.
+    fn kill(&mut self) {
+        self.overfill();
+        if self.dice.percent(40) {
+            let (pick, how) = (self.queue, Settlement::Reject { requeue: false });
+            self.push(0, Action::Settle { pick, how });
+        }
+        if self.sequence.clients[self.client] == Mode::Transactions {
+            self.send(tx::Commit::default());
+        }
+        for target in self.targets_of(self.queue) {
+            self.turn_to(target);
+            self.get();
         }
     }
 

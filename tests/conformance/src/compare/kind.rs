@@ -27,7 +27,7 @@ pub(crate) enum Class {
 const CLASSES: [(Class, &str, &str); 13] = [
     (Class::Messages, "messages", "one broker loses, duplicates, misroutes or holds back a message"),
     (Class::InternalError, "internal-error", "one broker has an internal error, or does not answer"),
-    (Class::Order, "order", "messages come in another order, or to another consumer"),
+    (Class::Order, "order", "other messages come, in another order or to another consumer"),
     (Class::Confirms, "confirms", "a publish is confirmed differently"),
     (Class::Answer, "answer", "a method gets another answer"),
     (Class::Queues, "queues", "a queue exists on only one broker"),

@@ -20,4 +20,4 @@ mod working;
 pub(crate) use client::Endpoint;
 pub(crate) use kind::Kind;
 pub(crate) use play::{Brokers, Case};
-pub(crate) use search::{Finding, Findings, Search};
+pub(crate) use search::{Findings, Search};

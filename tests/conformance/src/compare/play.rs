@@ -7,6 +7,7 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
+use amqp_codec::Method;
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
@@ -16,7 +17,7 @@ use super::generator::generate;
 use super::kind::{Class, Kind};
 use super::player::{Move, Player};
 use super::seen::{Role, Seen, Symptom};
-use super::sequence::{Names, Sequence, Step, Trial};
+use super::sequence::{Action, Names, Sequence, Step, Trial};
 
 /// How many moves a step may take. A broker could cancel the watcher again and again.
 const MOVES_MAX: usize = 10;
@@ -75,6 +76,8 @@ pub(crate) struct Difference {
     pub(super) needs_features: bool,
     /// The steps that were played, and the features that they use.
     pub(crate) case: Case,
+    /// Groups of steps that are probably not needed.
+    pub(super) doubtful: Vec<Vec<usize>>,
     /// The moves in words. The last one differs.
     pub(crate) moves: Vec<String>,
     pub(crate) answers: [String; 2],
@@ -105,6 +108,13 @@ pub(super) struct Outcome {
     /// A connection has failed, so a broker may be gone.
     pub(super) had_outage: bool,
     pub(super) obstacle: Option<String>,
+}
+
+impl Outcome {
+    pub(super) fn difference(mut self, symptom: &Kind) -> Option<Difference> {
+        self.differences.retain(|found| found.symptom == *symptom);
+        self.differences.pop()
+    }
 }
 
 /// The brokers of a comparison.
@@ -172,13 +182,8 @@ pub(super) async fn play(
         }
         then = game.step(index, step).await;
     }
-    join_all(
-        game.live
-            .into_iter()
-            .chain([game.memory])
-            .map(Player::clean_up),
-    )
-    .await;
+    game.live.push(game.memory);
+    join_all(game.live.into_iter().map(Player::clean_up)).await;
     game.outcome
 }
 
@@ -192,25 +197,18 @@ fn names_on(endpoint: &Endpoint<'_>) -> Names {
 
 impl<'a> Game<'a> {
     fn players(&mut self) -> impl Iterator<Item = &mut Player<'a>> {
-        self.live
-            .iter_mut()
-            .chain(self.is_guided.then_some(&mut self.memory))
+        let guide: Option<&mut Player<'a>> = self.is_guided.then_some(&mut self.memory);
+        self.live.iter_mut().chain(guide)
     }
 
     fn views(&self) -> [&Seen; 2] {
-        [
-            &self.live[0].seen,
-            &self.live.get(1).unwrap_or(&self.memory).seen,
-        ]
+        [&self.live[0], self.live.get(1).unwrap_or(&self.memory)].map(|player| &player.seen)
     }
 
     async fn step(&mut self, index: usize, step: &Step) -> Then {
         for _ in 0..MOVES_MAX {
-            let moves: Option<Vec<Move>> = self
-                .players()
-                .map(|player| player.next_move(index))
-                .collect();
-            let Some(moves) = moves else {
+            let moves = self.players().map(|player| player.next_move(index));
+            let Some(moves) = moves.collect::<Option<Vec<Move>>>() else {
                 break;
             };
             if self.numbers.last() != Some(&step.number) {
@@ -218,12 +216,8 @@ impl<'a> Game<'a> {
             }
             let verb: String = moves[0].verb();
             self.moves.push(self.live[0].describe(&moves[0]));
-            join_all(
-                self.players()
-                    .zip(moves)
-                    .map(|(player, next)| player.make(next)),
-            )
-            .await;
+            let turns = self.players().zip(moves);
+            join_all(turns.map(|(player, next)| player.make(next))).await;
             self.wait().await;
             let then: Then = self.judge(&verb, step.trial).await;
             self.players().for_each(Player::end_move);
@@ -250,12 +244,8 @@ impl<'a> Game<'a> {
         }
         // A report is to show all that the move does.
         pace.pause = pace.pause.max(UNGUIDED_PAUSE);
-        look_while(
-            live,
-            pace,
-            |live| matches!(live, [one, other] if !one.seen.agrees(&other.seen)),
-        )
-        .await;
+        let differ = |live: &[Player<'_>]| live.len() == 2 && !live[0].seen.agrees(&live[1].seen);
+        look_while(live, pace, differ).await;
     }
 
     async fn judge(&mut self, verb: &str, trial: Option<Trial>) -> Then {
@@ -301,41 +291,54 @@ impl<'a> Game<'a> {
     }
 
     fn add(&mut self, symptom: Symptom, verb: &str, trial: Option<Trial>) {
-        let Symptom {
-            class,
-            name,
-            answers,
-        } = symptom;
+        let (class, name): (Class, &str) = (symptom.class, &symptom.name);
         let (word, needs_features): (&str, bool) = match class {
-            Class::Header => match header_group(&name) {
+            Class::Header => match header_group(name) {
                 Some(group) => (group, false),
                 None => ("published", true),
             },
             Class::ReplyCode | Class::ReplyText => (verb, false),
             Class::InternalError | Class::Answer => (verb, true),
             Class::Count if name == "message-count" => (verb, true),
-            _ => (&name, true),
+            _ => (name, true),
         };
-        let subject: Option<&str> = trial
-            .filter(|_| needs_features || class == Class::ReplyCode)
-            .map(|trial| trial.subject);
-        let symptom: Kind = Kind::new(class).with([word]).with(subject);
+        let trial: Option<Trial> = trial.filter(|_| needs_features || class == Class::ReplyCode);
+        let kind: Kind = Kind::new(class).with([word, trial.map_or("", |trial| trial.subject)]);
         let known: &mut Vec<Difference> = &mut self.outcome.differences;
-        if known.len() < DIFFERENCES_MAX && known.iter().all(|known| known.symptom != symptom) {
-            let mut case = Case {
-                steps: Some(self.numbers.clone()),
-                ..self.case.clone()
-            };
-            case.features = case.sequence(&self.names).1;
+        if known.len() < DIFFERENCES_MAX && known.iter().all(|known| known.symptom != kind) {
+            let mut case: Case = self.case.clone();
+            case.steps = Some(self.numbers.clone());
+            let (sequence, features): (Sequence, Features) = case.sequence(&self.names);
+            case.features = features;
             known.push(Difference {
-                symptom,
+                symptom: kind,
                 needs_features,
                 case,
+                doubtful: doubtful(&sequence, &symptom.answers.join(" ")),
                 moves: self.moves.clone(),
-                answers,
+                answers: symptom.answers,
             });
         }
     }
+}
+
+/// The steps for each queue, and the publishes whose messages are not in the answers.
+fn doubtful(sequence: &Sequence, answers: &str) -> Vec<Vec<usize>> {
+    let mut groups: Vec<Vec<usize>> = vec![Vec::new(); sequence.queues.len()];
+    let mut publishes: Vec<usize> = Vec::new();
+    for step in sequence.steps.iter().rev().skip(1) {
+        let body: String = format!("m{}", step.number);
+        let is_named = answers.split([' ', ',', ';']).any(|word| word == body);
+        match (&step.action, groups.get_mut(step.queue)) {
+            (Action::Send(Method::ExchangeDeclare(_)) | Action::Settle { .. }, _) | (_, None) => {}
+            (_, Some(group)) => group.push(step.number),
+        }
+        if matches!(step.action, Action::Publish(_)) && !is_named {
+            publishes.push(step.number);
+        }
+    }
+    groups.push(publishes);
+    groups
 }
 
 /// The name under which a header counts, unless it is one of those that the sequences publish.
@@ -355,7 +358,6 @@ async fn look_while(
     is_pending: impl Fn(&[Player<'_>]) -> bool,
 ) {
     if !pace.pause.is_zero() {
-        join_all(players.iter_mut().map(Player::look)).await;
         sleep(pace.pause).await;
     }
     let (began, mut wait) = (Instant::now(), Duration::from_millis(1));

@@ -22,10 +22,7 @@ const SLOW: Pace = pace(1000, 10);
 const SLOWEST: Pace = pace(3000, 100);
 /// After so many sequences, their differences are examined.
 const ROUND: usize = 500;
-/// How many differences with one symptom are examined side by side. They may have one cause.
-const SIDE_BY_SIDE: usize = 2;
-/// How many shorter forms of one difference are tried side by side.
-const CUTS_AT_ONCE: usize = 8;
+
 /// Differences beyond so many kinds are only counted.
 const KINDS_MAX: usize = 200;
 
@@ -66,51 +63,35 @@ impl Findings {
         self.kinds.keys().any(|known| known.covers(kind))
     }
 
+    fn has_symptom(&self, symptom: &Kind) -> bool {
+        let mut findings = self.kinds.values();
+        findings.any(|finding| finding.example.symptom == *symptom)
+    }
+
     /// Counts the difference if its kind is accepted or known.
     fn absorb(&mut self, difference: &Difference) -> bool {
         let narrowest: Kind = difference.with_features();
-        let known = self
-            .kinds
-            .iter_mut()
-            .map(|(kind, finding)| (kind, &mut finding.sequences));
-        let found = self
-            .accepted
-            .iter_mut()
-            .chain(known)
-            .find(|(kind, _)| kind.covers(&narrowest));
+        let known = self.kinds.iter_mut().filter_map(|(kind, finding)| {
+            let is_alike = finding.example.symptom.covers(&difference.symptom);
+            is_alike.then_some((kind, &mut finding.sequences))
+        });
+        let mut all = self.accepted.iter_mut().chain(known);
+        let found = all.find(|(kind, _)| kind.covers(&narrowest));
         found.map(|(_, count)| *count += 1).is_some()
     }
 
+    /// The new kind takes the place of the narrower ones.
     fn add(&mut self, example: Difference, is_reduced: bool) {
-        let kind: Kind = example.kind();
-        if let Some(known) = self
-            .kinds
-            .get_mut(&kind)
-            .filter(|known| example.moves.len() < known.example.moves.len())
-        {
-            *known = Finding {
+        if !self.absorb(&example) {
+            let kind: Kind = example.kind();
+            let narrower = self.kinds.iter().filter(|(known, _)| kind.covers(known));
+            let finding = Finding {
+                sequences: narrower.fold(1, |sum, (_, known)| sum + known.sequences),
                 example,
                 is_reduced,
-                sequences: known.sequences + 1,
             };
-        } else if !self.absorb(&example) {
-            let mut sequences: u64 = 1;
-            self.kinds.retain(|narrower, finding| {
-                sequences += if kind.covers(narrower) {
-                    finding.sequences
-                } else {
-                    0
-                };
-                !kind.covers(narrower)
-            });
-            self.kinds.insert(
-                kind,
-                Finding {
-                    example,
-                    is_reduced,
-                    sequences,
-                },
-            );
+            self.kinds.retain(|known, _| !kind.covers(known));
+            self.kinds.insert(kind, finding);
         }
     }
 }
@@ -132,13 +113,13 @@ impl<'a> Search<'a> {
         jobs: usize,
         timeout_factor: f64,
     ) -> Self {
-        let accepted: BTreeMap<Kind, u64> = accepted.into_iter().map(|kind| (kind, 0)).collect();
+        let mut findings = Findings::default();
+        findings
+            .accepted
+            .extend(accepted.into_iter().zip(std::iter::repeat(0)));
         Self {
             stop: Cell::new(false),
-            findings: RefCell::new(Findings {
-                accepted,
-                ..Findings::default()
-            }),
+            findings: RefCell::new(findings),
             brokers,
             jobs,
             slots: Semaphore::new(jobs),
@@ -162,40 +143,28 @@ impl<'a> Search<'a> {
                 for difference in outcome.differences {
                     if !findings.absorb(&difference) {
                         findings.unexamined += 1;
-                        by_symptom
-                            .entry(difference.symptom.clone())
-                            .or_default()
-                            .push(difference);
+                        let symptom: Kind = difference.symptom.clone();
+                        by_symptom.entry(symptom).or_default().push(difference);
                     }
                 }
             }
             let began = Instant::now();
             let has_time = || began.elapsed() < reduce_time && !self.stop.get();
-            join_all(
-                by_symptom
-                    .into_values()
-                    .map(|alike| self.examine_all(alike, &has_time)),
-            )
-            .await;
+            let examine = |alike| self.examine_all(alike, &has_time);
+            join_all(by_symptom.into_values().map(examine)).await;
         }
     }
 
     async fn attempt(&self, case: &Case, mut pace: Pace) -> Outcome {
-        let _slot = self.slots.acquire().await;
         pace.patience = pace.patience.mul_f64(self.timeout_factor);
         pace.pause = pace.pause.mul_f64(self.timeout_factor);
         let mut outcome: Outcome = play(self.brokers, case, pace, &self.stop).await;
-        for endpoint in self
-            .brokers
-            .live
-            .iter()
-            .filter(|_| outcome.had_outage && !self.stop.get())
-        {
+        for endpoint in &self.brokers.live {
+            let (target, seed) = (endpoint.broker.target, case.seed);
             // A busy broker is not lost, so this waits three times as long as the suite.
-            if let Some(lost) =
-                preflight::lost(endpoint.broker.target, 3.0 * self.timeout_factor, false).await
+            if outcome.had_outage
+                && let Some(lost) = preflight::lost(target, 3.0 * self.timeout_factor, false).await
             {
-                let (target, seed) = (endpoint.broker.target, case.seed);
                 outcome.obstacle = Some(format!(
                     "{target}: {lost} during seed {seed}; with --jobs 1 that is the seed to blame"
                 ));
@@ -210,20 +179,15 @@ impl<'a> Search<'a> {
 
     /// Plays the case, and returns its difference with this symptom.
     async fn repeat(&self, case: &Case, symptom: &Kind, pace: Pace) -> Option<Difference> {
-        let differences: Vec<Difference> = self.attempt(case, pace).await.differences;
-        differences
-            .into_iter()
-            .find(|difference| difference.symptom == *symptom)
+        let _slot = self.slots.acquire().await;
+        self.attempt(case, pace).await.difference(symptom)
     }
 
     /// The shortest come first: they are the cheapest to reduce, and may explain the others.
     async fn examine_all(&self, mut alike: Vec<Difference>, has_time: &impl Fn() -> bool) {
         alike.sort_by_key(|difference| difference.moves.len());
-        let width: usize = if alike.iter().any(|one| one.needs_features) {
-            SIDE_BY_SIDE
-        } else {
-            1
-        };
+        // Where features name the kind, one symptom can have several causes.
+        let width: usize = 1 + usize::from(alike.iter().any(|one| one.needs_features));
         let examine = async |difference: Difference| {
             if self.examine(difference, has_time).await {
                 self.findings.borrow_mut().unexamined -= 1;
@@ -238,15 +202,7 @@ impl<'a> Search<'a> {
     async fn examine(&self, first: Difference, has_time: &impl Fn() -> bool) -> bool {
         let symptom: &Kind = &first.symptom;
         // Without a reduction, a second example of a symptom would only be noise.
-        let is_noise = || {
-            !has_time()
-                && self
-                    .findings
-                    .borrow()
-                    .kinds
-                    .values()
-                    .any(|known| known.example.symptom == *symptom)
-        };
+        let is_noise = || !has_time() && self.findings.borrow().has_symptom(symptom);
         if self.findings.borrow_mut().absorb(&first) {
             return true;
         } else if self.stop.get() || self.findings.borrow().kinds.len() >= KINDS_MAX || is_noise() {
@@ -279,96 +235,77 @@ impl<'a> Search<'a> {
         mut best: Difference,
         has_time: &impl Fn() -> bool,
     ) -> (Difference, bool) {
-        use Part::{Features, Steps};
-        let groups = [(Features, 4), (Steps, 6)];
-        let singles = [(Features, 1), (Steps, 1)].into_iter().cycle();
+        use Cut::{Doubtful, Features, Steps};
+        let groups = [Doubtful, Features(9), Features(3), Steps(3)];
+        let singles = [Features(1), Steps(1)].into_iter().cycle();
         let mut passes_in_vain: usize = 0;
-        for (part, size) in groups.into_iter().chain(singles) {
+        for cut in groups.into_iter().chain(singles) {
             let before: Case = best.case.clone();
-            let cuts: Vec<Case> = part.cuts(&before, size);
-            let kind: Kind = best.kind();
-            let goes_on = || has_time() && !self.findings.borrow().explains(&kind);
-            best = self.apply(cuts, best, &goes_on).await;
-            passes_in_vain = if size == 1 && best.case == before {
-                passes_in_vain + 1
-            } else {
-                0
-            };
-            if !goes_on() || passes_in_vain == 2 {
+            for fewer in cut.cases(&best) {
+                let case: Case = fewer.common(&best.case);
+                let _slot = self.slots.acquire().await;
+                if !has_time() || self.findings.borrow().explains(&best.kind()) {
+                    return (best, false);
+                } else if case != best.case {
+                    let outcome: Outcome = self.attempt(&case, FAST).await;
+                    best = outcome.difference(&best.symptom).unwrap_or(best);
+                }
+            }
+            let is_in_vain = matches!(cut, Features(1) | Steps(1)) && best.case == before;
+            passes_in_vain = if is_in_vain { passes_in_vain + 1 } else { 0 };
+            if passes_in_vain == 2 {
                 break;
             }
         }
-        (best, passes_in_vain == 2 && has_time())
-    }
-
-    /// Tries each cut by itself, side by side, because most of the time goes into waiting. Then it
-    /// combines those that keep the symptom: all at once if it can, and else half by half.
-    async fn apply(
-        &self,
-        cuts: Vec<Case>,
-        mut best: Difference,
-        goes_on: &impl Fn() -> bool,
-    ) -> Difference {
-        let symptom: Kind = best.symptom.clone();
-        let attempt = async |case: Case| match goes_on() {
-            true => self.repeat(&case, &symptom, FAST).await,
-            false => None,
-        };
-        let attempts = stream::iter(cuts).map(attempt).buffered(CUTS_AT_ONCE);
-        let mut good: Vec<Difference> = attempts.flat_map(stream::iter).collect().await;
-        good.sort_by_key(|difference| std::cmp::Reverse(difference.moves.len()));
-        best = good.pop().unwrap_or(best);
-        let mut pending: Vec<&[Difference]> = vec![&good];
-        while let Some(group) = pending.pop() {
-            let case: Case = group
-                .iter()
-                .fold(best.case.clone(), |case, cut| case.common(&cut.case));
-            if case == best.case {
-                continue;
-            }
-            match attempt(case).await {
-                Some(shorter) => best = shorter,
-                None if group.len() > 1 => pending.extend(group.chunks(group.len().div_ceil(2))),
-                None => {}
-            }
-        }
-        best
+        (best, true)
     }
 }
 
+/// What to leave out, and how many at once.
 #[derive(Clone, Copy)]
-enum Part {
-    Steps,
-    Features,
+enum Cut {
+    Doubtful,
+    Features(usize),
+    Steps(usize),
 }
 
-impl Part {
-    /// The case without each group of this size. The last step stays: it is the one that differs.
-    fn cuts(self, case: &Case, size: usize) -> Vec<Case> {
-        // In this order, a group has features that belong together.
-        let features: Vec<&str> = features::all()
-            .filter(|feature| case.features.contains(feature))
-            .collect();
-        let steps: &[usize] = case.steps.as_deref().unwrap_or_default();
-        let count: usize = match self {
-            Self::Steps => steps.len().saturating_sub(1),
-            Self::Features => features.len(),
-        };
-        let cut = |start: usize| {
-            let (mut fewer, end) = (case.clone(), count.min(start + size));
-            match self {
-                Self::Steps => fewer.steps = Some([&steps[..start], &steps[end..]].concat()),
-                Self::Features => fewer
-                    .features
-                    .retain(|feature| !features[start..end].contains(feature)),
-            }
+impl Cut {
+    fn cases(self, difference: &Difference) -> Vec<Case> {
+        let case: &Case = &difference.case;
+        let without_steps = |group: &[usize]| {
+            let mut fewer: Case = case.clone();
+            fewer
+                .steps
+                .get_or_insert_default()
+                .retain(|step| !group.contains(step));
             fewer
         };
-        // A group that has everything is not worth a try.
-        (0..count)
-            .step_by(size)
-            .filter(|_| size == 1 || count > size)
-            .map(cut)
-            .collect()
+        let without_features = |group: &[&str]| {
+            let mut fewer: Case = case.clone();
+            fewer.features.retain(|feature| !group.contains(feature));
+            fewer
+        };
+        match self {
+            Self::Doubtful => difference
+                .doubtful
+                .iter()
+                .map(|group| without_steps(group))
+                .collect(),
+            Self::Features(size) => {
+                let used = features::all().filter(|feature| case.features.contains(feature));
+                used.collect::<Vec<&str>>()
+                    .rchunks(size)
+                    .map(without_features)
+                    .collect()
+            }
+            Self::Steps(size) => {
+                // The last step is the one that differs.
+                let steps: &[usize] = case.steps.as_deref().unwrap_or_default();
+                steps[..steps.len().saturating_sub(1)]
+                    .rchunks(size)
+                    .map(without_steps)
+                    .collect()
+            }
+        }
     }
 }

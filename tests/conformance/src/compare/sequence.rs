@@ -75,6 +75,8 @@ pub(super) struct Step {
     /// Its place in the whole sequence, from 1.
     pub(super) number: usize,
     pub(super) client: usize,
+    /// The queue that it was made for.
+    pub(super) queue: usize,
     /// A queue that is declared first, if it does not exist.
     pub(super) needs: Option<queue::Declare<'static>>,
     pub(super) action: Action,

@@ -120,10 +120,9 @@ impl Channel {
         format!("{client}'s consumer {tag} of {queue}")
     }
 
-    /// Delivery tags are not compared, but each must follow the one before. Returns a remark if it
-    /// does not.
-    pub(super) fn count(&mut self, tag: u64) -> Option<String> {
+    /// Delivery tags are not compared, but each must follow the one before.
+    pub(super) fn count(&mut self, tag: u64) -> String {
         let last: u64 = std::mem::replace(&mut self.last_tag, tag);
-        (last.wrapping_add(1) != tag).then(|| format!("{tag} after {last}"))
+        format!("the last one plus {}", i128::from(tag) - i128::from(last))
     }
 }

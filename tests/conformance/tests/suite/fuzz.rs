@@ -1,10 +1,11 @@
 //! The command `fuzz`, against the broker in memory.
 
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use amqp_broker::Broker;
-use amqp_codec::{Method, MethodId, ReplyCode, basic, channel, connection, table, tx};
+use amqp_codec::{Method, MethodId, ReplyCode, ShortStr, basic, channel, connection, table, tx};
 use amqp_tests::wrong::{
     Fault, Unit, client, drops, frames, ignores, misreads_properties, nothing, rewrites,
     rewrites_body, serve,
@@ -16,16 +17,18 @@ use tokio::task::JoinSet;
 
 use crate::program::program;
 
-/// Runs the command on a broker with this fault, and checks that it deletes what it declares.
-async fn fuzz(fault: Fault, options: &str) -> (i32, String) {
-    let broker = Broker::start().await.expect("a free port");
+/// A relay to this broker, and the names that its clients have declared and not deleted.
+pub(crate) async fn recorded(broker: &Broker) -> (SocketAddr, Arc<Mutex<Vec<ShortStr<'static>>>>) {
     let declared = Arc::new(Mutex::new(Vec::new()));
     let names = Arc::clone(&declared);
     let records = frames(move |frame, out| {
         let mut names = names.lock().expect("no panic");
         match frame.method() {
             Some(Method::QueueDeclare(declare))
-                if declare.durable && !declare.queue.as_bytes().starts_with(b"amq.") =>
+                if declare.durable
+                    && !declare.passive
+                    && !declare.exclusive
+                    && !declare.queue.as_bytes().starts_with(b"amq.") =>
             {
                 names.push(declare.queue)
             }
@@ -38,7 +41,14 @@ async fn fuzz(fault: Fault, options: &str) -> (i32, String) {
         }
         out.tell_server(&frame);
     });
-    let address = serve(serve(broker.address(), records).await, fault).await;
+    (serve(broker.address(), records).await, declared)
+}
+
+/// Runs the command on a broker with this fault, and checks that it deletes what it declares.
+async fn fuzz(fault: Fault, options: &str) -> (i32, String) {
+    let broker = Broker::start().await.expect("a free port");
+    let (relay, declared) = recorded(&broker).await;
+    let address = serve(relay, fault).await;
     let line = format!("fuzz amqp://{address} {options}");
     let (status, text) = program(&line.split(' ').collect::<Vec<_>>()).await;
     let left = declared.lock().expect("no panic");

@@ -3,6 +3,7 @@
 mod blame;
 mod brokers;
 mod clients;
+mod compare;
 mod documents;
 mod fuzz;
 mod lost;

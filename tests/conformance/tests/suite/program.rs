@@ -39,6 +39,7 @@ async fn a_complaint_shows_no_password() {
     for arguments in [
         &["amqp://app:xyzzy@a..b"][..],
         &["fuzz", "x", "amqp://app:xyzzy@a..b"],
+        &["compare", "amqp://[::1]", "--with=amqp://app:xyzzy@a..b"],
         &["--url", "amqp://app:12/xyzzy/3@a..b"],
         &["--url", "amqp://app:1@xyzzy..2/3@a..b"],
         &["--url", &with_vhost],
@@ -339,7 +340,7 @@ async fn end_of(child: Child) -> Output {
     output.expect("it ends in time").expect("it ends")
 }
 
-async fn send(signal: &str, child: &Child) {
+pub(crate) async fn send(signal: &str, child: &Child) {
     let id = child.id().expect("it runs").to_string();
     assert!(kill(&[signal, &id]).await);
 }

@@ -143,6 +143,9 @@ async fn conversations_pass() {
     let url = secured.url("CA&CLIENT");
     let (status, said) = program(&["fuzz", &url, "--conversations=2", "--timeout-factor=6"]).await;
     assert!(status == 0 && said.contains("2 passed"), "{said}");
+    let compare = ["compare", &url, "--like=4.0", "--seed=0", "--sequences=2"];
+    let (status, said) = program(&compare).await;
+    assert!(status == 0 && said.contains("no difference"), "{said}");
     assert_eq!(secured.truncated.load(Ordering::Relaxed), 0);
 }
 

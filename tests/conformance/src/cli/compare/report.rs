@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::super::PASSWORD;
 use super::{CompareArguments, WITH_PASSWORD};
-use crate::compare::{Case, Finding, Findings};
+use crate::compare::{Case, Findings};
 use crate::escape;
 use crate::report::text::cut;
 use crate::target::Target;
@@ -84,47 +84,31 @@ impl Report {
             (findings.sequences, findings.moves, findings.deliveries);
         (self.by_timing, self.unexamined) = (findings.by_timing, findings.unexamined);
         for (kind, sequences) in findings.accepted {
-            self.accepted.push(Accepted {
-                kind: kind.to_string(),
-                sequences,
-            });
+            let kind: String = kind.to_string();
+            self.accepted.push(Accepted { kind, sequences });
         }
-        for (
-            kind,
-            Finding {
-                example,
-                is_reduced,
-                sequences,
-            },
-        ) in findings.kinds
-        {
+        for (kind, finding) in findings.kinds {
             self.differences.push(Difference {
                 kind: kind.to_string(),
                 summary: kind.class.summary(),
-                sequences,
-                repeat: repeat(arguments, targets, &example.case),
-                steps: example.moves,
-                answers: example.answers,
-                is_reduced: is_reduced || arguments.steps.is_some(),
+                sequences: finding.sequences,
+                repeat: repeat(arguments, targets, &finding.example.case),
+                steps: finding.example.moves,
+                answers: finding.example.answers,
+                is_reduced: finding.is_reduced || arguments.steps.is_some(),
             });
         }
     }
 
-    /// The names of the brokers, numbered if they are the same.
+    /// The names of the brokers, told apart if they are the same.
     pub(super) fn labels(&self) -> Vec<String> {
-        let is_twice = self
-            .brokers
-            .windows(2)
-            .any(|pair| pair[0].name == pair[1].name);
+        let is_twice = matches!(&self.brokers[..], [one, other] if one.name == other.name);
         let label = |(broker, place): (&Compared, &str)| match is_twice {
             true => format!("{} ({place})", broker.name),
             false => broker.name.clone(),
         };
-        self.brokers
-            .iter()
-            .zip(["URL", "--with"])
-            .map(label)
-            .collect()
+        let places = self.brokers.iter().zip(["URL", "--with"]);
+        places.map(label).collect()
     }
 
     pub(super) fn heading(&self) -> String {
@@ -150,9 +134,7 @@ impl Report {
             lines.push(format!("      {label}: {answer}"));
         }
         if !difference.is_reduced {
-            lines.push(
-                "  This may not be the shortest sequence. Raise --reduce-seconds.".to_owned(),
-            );
+            lines.push("  A shorter sequence may exist. Raise --reduce-seconds.".to_owned());
         }
         let text: String = lines.iter().map(|line| cut(line, WIDTH) + "\n").collect();
         format!("{text}  repeat: {}\n", escape::line(&difference.repeat))
@@ -160,25 +142,20 @@ impl Report {
 
     /// The examples come first, so that the summary stays on the screen.
     pub(super) fn text(&self, targets: &[Target]) -> String {
-        let mut text: String = self
-            .differences
-            .iter()
-            .map(|difference| format!("\n{}", self.page(difference)))
-            .collect();
+        let mut text = String::new();
+        for difference in &self.differences {
+            text += &format!("\n{}", self.page(difference));
+        }
         for (target, variable) in targets.iter().zip([PASSWORD, WITH_PASSWORD]) {
             if !self.differences.is_empty() && !target.has_default_password() {
-                text += &escape::line(&format!(
-                    "These commands take the password of {target} from the variable {variable}."
-                ));
-                text += "\n";
+                let target: String = escape::line(&target.to_string());
+                text += &format!("These commands take the password of {target} from {variable}.\n");
             }
         }
         text += &format!("\n{}\n", self.sum());
         // These lines can be copied into a file for --accept.
-        for Difference {
-            kind, sequences, ..
-        } in &self.differences
-        {
+        for difference in &self.differences {
+            let (kind, sequences) = (&difference.kind, difference.sequences);
             text += &format!("  {kind:<60} # in {sequences} of {}\n", self.sequences);
         }
         for Accepted { kind, sequences } in &self.accepted {
@@ -187,17 +164,19 @@ impl Report {
                 _ => format!("accepted: {kind}, in {sequences} of {}\n", self.sequences),
             };
         }
-        if self.by_timing > 0 {
-            text += &format!(
-                "differences that went away at a slower pace, and do not count: {}\n",
-                self.by_timing
-            );
-        }
-        if self.unexamined > 0 {
-            text += &format!(
-                "differences that were not examined, and may be of further kinds: {}\n",
-                self.unexamined
-            );
+        for (count, what) in [
+            (
+                self.by_timing,
+                "went away at a slower pace, and do not count",
+            ),
+            (
+                self.unexamined,
+                "were not examined, and may be of other kinds",
+            ),
+        ] {
+            if count > 0 {
+                text += &format!("differences that {what}: {count}\n");
+            }
         }
         text
     }
@@ -212,16 +191,11 @@ impl Report {
             1 => "1 kind of difference".to_owned(),
             kinds => format!("{kinds} kinds of differences"),
         };
-        let Self {
-            sequences,
-            steps,
-            deliveries,
-            seconds,
-            ..
-        } = self;
-        let plural: &str = if *sequences == 1 { "" } else { "s" };
+
+        let plural: &str = if self.sequences == 1 { "" } else { "s" };
         format!(
-            "{sequences} sequence{plural} with {steps} steps and {deliveries} deliveries in {seconds:.1} s: {found}"
+            "{} sequence{plural} with {} steps and {} deliveries in {:.1} s: {found}",
+            self.sequences, self.steps, self.deliveries, self.seconds
         )
     }
 
@@ -234,32 +208,22 @@ impl Report {
             case.set_classname("compare");
             suite.add_test_case(case);
         };
+        let failed = TestCaseStatus::non_success;
         match &self.error {
-            Some(error) => add(
-                "run",
-                TestCaseStatus::non_success(NonSuccessKind::Error),
-                error,
-            ),
+            Some(error) => add("run", failed(NonSuccessKind::Error), error),
             None => add("run", TestCaseStatus::success(), ""),
         }
         for difference in &self.differences {
-            let mut status = TestCaseStatus::non_success(NonSuccessKind::Failure);
+            let mut status: TestCaseStatus = failed(NonSuccessKind::Failure);
             status.set_description(self.page(difference));
             add(&difference.kind, status, difference.summary);
         }
-        for accepted in self
-            .accepted
-            .iter()
-            .filter(|accepted| accepted.sequences > 0)
-        {
-            add(&accepted.kind, TestCaseStatus::skipped(), "accepted");
+        for Accepted { kind, sequences } in &self.accepted {
+            let message: String = format!("accepted; sequences: {sequences}");
+            add(kind, TestCaseStatus::skipped(), &message);
         }
         for LeftOut { feature, reason } in &self.left_out {
-            add(
-                &format!("left out {feature}"),
-                TestCaseStatus::skipped(),
-                reason,
-            );
+            add(feature, TestCaseStatus::skipped(), reason);
         }
         let mut whole = quick_junit::Report::new(self.labels().join(" with "));
         whole.set_time(Duration::from_secs_f64(self.seconds));
@@ -269,23 +233,16 @@ impl Report {
 }
 
 fn repeat(arguments: &CompareArguments, targets: &[Target], case: &Case) -> String {
-    let urls = targets.iter().map(|target| {
-        shlex::try_quote(&target.url())
-            .unwrap_or_default()
-            .into_owned()
-    });
+    let quote = |url: String| shlex::try_quote(&url).unwrap_or_default().into_owned();
+    let urls = targets.iter().map(Target::url).map(quote);
     let mut words: Vec<String> = vec![urls.collect::<Vec<String>>().join(" --with ")];
     if arguments.with.is_none() {
         words.push(format!("--like={}", arguments.like));
     }
     let steps: Vec<String> = case.steps.iter().flatten().map(usize::to_string).collect();
     let features: Vec<&str> = case.features.iter().copied().collect();
-    words.push(format!(
-        "--seed={} --steps={} --only={}",
-        case.seed,
-        steps.join(","),
-        features.join(",")
-    ));
+    words.push(format!("--seed={} --steps={}", case.seed, steps.join(",")));
+    words.push(format!("--only={}", features.join(",")));
     if arguments.timeout_factor != 1.0 {
         words.push(format!("--timeout-factor={}", arguments.timeout_factor));
     }

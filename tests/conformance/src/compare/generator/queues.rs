@@ -60,7 +60,7 @@ impl Generator<'_> {
         self.plans[self.queue].declare = self.new_declaration(self.queue, dead_letters);
     }
 
-    fn targets_of(&self, source: usize) -> Vec<usize> {
+    pub(super) fn targets_of(&self, source: usize) -> Vec<usize> {
         let queues: &[Queue] = &self.sequence.queues;
         (0..queues.len())
             .filter(|&target| queues[target].source == Some(source))
