@@ -35,7 +35,7 @@ enum Theme {
 }
 
 /// The themes take turns, so that a short run has them all.
-const THEMES: [Theme; 10] = [
+const THEMES: [Theme; 12] = [
     Theme::Queues,
     Theme::DeadLetters,
     Theme::Routing,
@@ -45,6 +45,8 @@ const THEMES: [Theme; 10] = [
     Theme::Queues,
     Theme::Reuse,
     Theme::DeadLetters,
+    Theme::Transactions,
+    Theme::Routing,
     Theme::Transactions,
 ];
 
@@ -69,6 +71,7 @@ const VERBS: &[(Verb, usize, Option<Theme>)] = &[
         3,
         Some(Theme::Transactions),
     ),
+    (|generator| generator.doubt(), 3, Some(Theme::Transactions)),
     (|generator| generator.close(), 4, None),
     (|generator| generator.purge(), 3, None),
     (|generator| generator.delete(), 1, None),
@@ -237,6 +240,28 @@ impl Generator<'_> {
                 4..6 => self.send(tx::Rollback::default()),
                 _ => {}
             }
+        }
+    }
+
+    /// Does something else between a settlement and the end of its transaction.
+    fn doubt(&mut self) {
+        if self.sequence.clients[self.client] == Mode::Transactions {
+            self.publish_some();
+            self.send(tx::Commit::default());
+            self.settle_some();
+            self.dice.pick::<fn(&mut Self)>(&[
+                Self::recover,
+                Self::recover,
+                Self::cancel,
+                Self::purge,
+                Self::get,
+            ])(self);
+            let end: Method<'static> = self.dice.pick(&[
+                method!(tx::Commit {}),
+                method!(tx::Rollback {}),
+                method!(tx::Rollback {}),
+            ]);
+            self.send(end);
         }
     }
 

@@ -61,7 +61,7 @@ async fn each_kind_is_reduced_repeated_and_can_be_accepted() {
     let folder = tempfile::tempdir().expect("a folder");
     let [json, xml, accepted] = ["json", "xml", "txt"].map(|name| folder.path().join(name));
     let url = format!("amqp://app:xyzzy@{address}");
-    let run = format!("{url} --like 4.0 --seed 0 --sequences 3 --only confirms,ack");
+    let run = format!("{url} --like 4.0 --seed 0 --sequences 4 --only confirms,ack");
     let files = format!("--reduce-seconds 600 --json {json:?} --junit {xml:?}");
     let (status, text) = compare(&format!("{run} {files}")).await;
     assert_eq!(status, 1, "{text}");

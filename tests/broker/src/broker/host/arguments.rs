@@ -285,6 +285,9 @@ impl Subject<'_> {
             ) {
                 (None, None) => continue,
                 (Some(current), Some(received)) if same_value(&current, &received) => continue,
+                (Some(current), Some(Value::Void)) => {
+                    format!("received none but current is '{}'", plain(&current))
+                }
                 (Some(current), Some(received)) => both(&plain(&received), &plain(&current)),
                 (Some(current), None) => format!("received none but current is {}", one(&current)),
                 (None, Some(received)) => {

@@ -289,6 +289,7 @@ impl Letter {
         let original = self.message.headers();
         let kept = original.iter().filter_map(|(name, value)| match value {
             _ if name == "x-stream-offset" => None,
+            _ if name == "x-death" && self.deaths.is_empty() => None,
             Value::Array(_) | Value::Table(_)
                 if !name.as_bytes().starts_with(b"x-") && name != "CC" =>
             {

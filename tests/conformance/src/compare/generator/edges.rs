@@ -124,6 +124,8 @@ impl Generator<'_> {
             Flag => self
                 .dice
                 .pick(&[true.into(), false.into(), 1.into(), "true".into()]),
+            // Outside of a trial, a long name would make the kind of its difference hard to tell.
+            Own if self.trial.is_none() => String::from(&self.names.own("other")).into(),
             Own => String::from(&self.odd_name("other")).into(),
             Texts(texts) => self.dice.pick(texts).into(),
         }

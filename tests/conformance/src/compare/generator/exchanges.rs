@@ -97,7 +97,7 @@ impl Generator<'_> {
         let queue: Name = self.name();
         let Some(source) = self.sequence.queues[self.queue].source else {
             let (exchange, routing_key, arguments) = self.binding();
-            return self.send_to_queue(method!(queue::Bind {
+            return self.send(method!(queue::Bind {
                 queue,
                 exchange,
                 routing_key,
@@ -115,7 +115,7 @@ impl Generator<'_> {
         }
         for routing_key in keys {
             let (queue, exchange) = (queue.clone(), exchange.clone());
-            self.send_to_queue(method!(queue::Bind {
+            self.send(method!(queue::Bind {
                 queue,
                 exchange,
                 routing_key

@@ -10,7 +10,7 @@ use super::{Generator, HOUR, Theme};
 
 /// What the messages of one sequence may have.
 pub(super) struct Style {
-    priorities: bool,
+    pub(super) priorities: bool,
     expirations: bool,
     /// The headers `CC` and `BCC`.
     pub(super) copies: bool,
@@ -107,6 +107,19 @@ impl Generator<'_> {
         message
     }
 
+    /// A key, or the name of a queue. A copy must not race with a dead letter of the same message.
+    fn copy_address(&mut self) -> Name {
+        let has_dead_letters = self
+            .sequence
+            .queues
+            .iter()
+            .any(|queue| queue.source.is_some());
+        match has_dead_letters || self.dice.percent(50) {
+            true => self.copy_key(),
+            false => self.dice.pick(&self.sequence.queues).name,
+        }
+    }
+
     fn headers(&mut self) -> Table<'static> {
         let mut headers = Table::default();
         let chance: usize = if self.theme == Theme::Routing { 60 } else { 20 };
@@ -115,10 +128,13 @@ impl Generator<'_> {
         self.dice.set(&mut headers, "x-own", chance / 2, &["text"]);
         for key in ["CC", "BCC"] {
             if self.style.copies && self.dice.percent(45) {
+                let keys: Vec<Name> = (0..=self.dice.below(2))
+                    .map(|_| self.copy_address())
+                    .collect();
                 set(
                     &mut headers,
                     key,
-                    Array::from([String::from(&self.copy_key())]),
+                    keys.iter().map(String::from).collect::<Array<'_>>(),
                 );
             }
         }

@@ -118,6 +118,17 @@ impl Generator<'_> {
                 );
             }
         }
+        if self.theme == Theme::Routing && queue_type != Stream && self.dice.percent(25) {
+            // One of the queues that a message reaches is full.
+            set(&mut arguments, "x-max-length", self.dice.pick(&[0, 1]));
+            self.dice
+                .set(&mut arguments, "x-overflow", 80, &["reject-publish"]);
+        }
+        if queue_type == Quorum && self.style.priorities && arguments.contains_key("x-message-ttl")
+        {
+            // Messages that come at once may expire in their order, or by priority.
+            set(&mut arguments, "x-message-ttl", HOUR);
+        }
         // A queue must not vanish before a commit.
         let may_vanish = queue_type == Classic && !self.has_transactions();
         queue::Declare {
