@@ -27,6 +27,8 @@ use report::{Compared, LeftOut, Report};
 /// The environment variable with the password for a URL of `--with` that has none.
 const WITH_PASSWORD: &str = "AMQP_CONFORMANCE_WITH_PASSWORD";
 const SECONDS: u64 = 25;
+/// By default a slow machine plays so many all the same. Fewer would miss too much.
+const SEQUENCES_MIN: u64 = 72;
 const ACCEPT_MAX_MIB: u64 = 1;
 
 #[derive(Debug, Args)]
@@ -42,7 +44,8 @@ pub(super) struct CompareArguments {
     /// What the broker in memory behaves like: RabbitMQ 4.0 or 4.3, lavinmq or robustmq.
     #[arg(long, value_name = "VERSION", default_value = "4.3")]
     like: Version,
-    /// Begins no further sequence after this time [default: 25, or no limit with --sequences]
+    /// Begins no further sequence after this time [default: 25, but not before 72 sequences; no
+    /// limit with --sequences]
     #[arg(long, value_parser = value_parser!(u64).range(1..))]
     seconds: Option<u64>,
     /// How many sequences to play.
@@ -51,12 +54,12 @@ pub(super) struct CompareArguments {
     /// The seed of the first sequence. The others count up from it [default: a random one]
     #[arg(long, value_name = "NUMBER")]
     seed: Option<u64>,
-    /// Plays only these steps of one sequence, as the report of a difference prints them.
+    /// Plays only these steps of one sequence, as the line `repeat:` of a report has them.
     #[arg(long, value_name = "NUMBER,...", value_delimiter = ',')]
     #[arg(requires = "seed", conflicts_with_all = ["seconds", "sequences"])]
     steps: Option<Vec<usize>>,
     /// A file with kinds of differences that do not fail the run, one on a line. # begins a remark.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = file)]
     accept: Vec<PathBuf>,
     #[arg(help = format!("Leaves out these features: {}", feature_names()))]
     #[arg(long, value_name = "FEATURE,...", value_delimiter = ',', value_parser = feature)]
@@ -74,11 +77,19 @@ pub(super) struct CompareArguments {
     #[arg(long, value_name = "FACTOR", default_value_t = 1.0, value_parser = factor)]
     timeout_factor: f64,
     /// Writes the results as JSON.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = file)]
     json: Option<PathBuf>,
     /// Writes the results as JUnit's XML.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = file)]
     junit: Option<PathBuf>,
+}
+
+/// A complaint about a file has its name, and so would show the password of a URL.
+fn file(name: &str) -> Result<PathBuf, &'static str> {
+    match name.contains("://") {
+        true => Err("a file is expected, not a URL"),
+        false => Ok(name.into()),
+    }
 }
 
 fn feature_names() -> String {
@@ -105,8 +116,9 @@ impl CompareArguments {
             Some(count) => (count, self.seconds.unwrap_or(u64::MAX)),
             None => (u64::MAX, self.seconds.unwrap_or(SECONDS)),
         };
+        let least: u64 = self.seconds.map_or(SEQUENCES_MIN, |_| 0);
         (0..count)
-            .take_while(move |_| began.elapsed().as_secs() < seconds)
+            .take_while(move |index| *index < least || began.elapsed().as_secs() < seconds)
             .map(move |index| Case {
                 seed: seed.wrapping_add(index),
                 steps: self.steps.clone(),
@@ -144,6 +156,9 @@ pub(super) async fn run(
         targets.push(target_with(url, WITH_PASSWORD)?);
     }
     for path in [&arguments.json, &arguments.junit].into_iter().flatten() {
+        if arguments.accept.contains(path) || arguments.json == arguments.junit {
+            return Err(Complaint::file(path, "two options name this file"));
+        }
         prepare_file(path)?;
     }
     let mut compared: Vec<Compared> = Vec::new();
@@ -174,10 +189,12 @@ pub(super) async fn run(
         complaint = interrupt(&search.stop) => Err(complaint),
         never = tick(&search) => match never {},
     };
-    for endpoint in &brokers.live {
-        say(out, &endpoint.broker.warning().unwrap_or_default())?;
-    }
     searched?;
+    for (endpoint, label) in brokers.live.iter().zip(report.labels()) {
+        if let Some(warning) = endpoint.broker.warning() {
+            say(out, &format!("{label}: {warning}"))?;
+        }
+    }
     finish(arguments, &targets, &search, report, out)
 }
 
@@ -233,14 +250,11 @@ async fn compare(
         let lacks: Vec<(&str, String)> = answers.flat_map(stream::iter).collect().await;
         for (feature, reason) in lacks {
             features.remove(feature);
-            let reason: String = format!("{name}: {}", cut(&reason, 120));
+            let reason: String = format!("{name}: {}", cut(&reason, 300));
             report.left_out.push(LeftOut { feature, reason });
         }
     }
-    let reduce_time: Duration = match arguments.steps {
-        Some(_) => Duration::ZERO,
-        None => Duration::from_secs(arguments.reduce_seconds),
-    };
+    let reduce_time = Duration::from_secs(arguments.reduce_seconds);
     let said: Result<(), Complaint> = say(out, &report.left_out_lines());
     if said.is_ok() {
         let cases = arguments.cases(report.seed, features);
@@ -267,7 +281,7 @@ fn finish(
     let complaint: Option<Complaint> = match &findings.obstacle {
         Some(obstacle) => Some(Complaint::unfit(obstacle)),
         None if search.stop.get() => Some(Complaint::new(1, "the run was interrupted")),
-        None => is_void.then(|| Complaint::new(1, "the run proves nothing: no delivery came")),
+        None => is_void.then(|| Complaint::new(1, "the run proves nothing: no message came")),
     };
     report.error = complaint.as_ref().map(|complaint| complaint.text.clone());
     report.add(arguments, targets, findings);

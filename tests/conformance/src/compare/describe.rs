@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::time::{Duration, UNIX_EPOCH};
 
 use amqp_codec::basic::Properties;
 use amqp_codec::{Limits, Method, Table, Value};
@@ -78,7 +79,7 @@ pub(super) fn content(properties: &Properties<'_>) -> Details {
     macro_rules! add {
         ($($field:ident $name:literal)*) => {$(
             if let Some(value) = &properties.$field {
-                details.insert((Class::Property, $name.to_owned()), format!("{value:?}"));
+                details.insert((Class::Property, $name.to_owned()), brief(format!("{value:?}")));
             }
         )*};
     }
@@ -109,12 +110,25 @@ pub(super) fn content(properties: &Properties<'_>) -> Details {
     details
 }
 
-/// A table as a sorted map, without the time of a death.
+fn brief(text: String) -> String {
+    match text.len() {
+        ..=64 => text,
+        _ => body(text.trim_matches('"').as_bytes()),
+    }
+}
+
+/// Within a day, since the clocks of two machines differ.
+fn is_recent(time: u64) -> bool {
+    let now: Duration = UNIX_EPOCH.elapsed().unwrap_or_default();
+    time.abs_diff(now.as_secs()) < 86_400
+}
+
+/// A table as a sorted map.
 fn table(table: &Table<'_>) -> String {
     let mut entries: Vec<String> = table
         .iter()
         .map(|(key, entry)| match entry {
-            Value::Timestamp(_) if key == "time" => "time".to_owned(),
+            Value::Timestamp(time) if key == "time" && is_recent(time) => "time=now".to_owned(),
             entry => format!("{}={}", key.to_string_lossy(), value(&entry)),
         })
         .collect();

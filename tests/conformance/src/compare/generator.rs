@@ -72,6 +72,8 @@ const VERBS: &[(Verb, usize, Option<Theme>)] = &[
         Some(Theme::Transactions),
     ),
     (|generator| generator.doubt(), 3, Some(Theme::Transactions)),
+    (|generator| generator.use_again(), 3, Some(Theme::Queues)),
+    (|generator| generator.use_again(), 2, Some(Theme::Reuse)),
     (|generator| generator.close(), 4, None),
     (|generator| generator.purge(), 3, None),
     (|generator| generator.delete(), 1, None),
@@ -151,6 +153,9 @@ impl Generator<'_> {
     fn work(&mut self) {
         self.plan_queues();
         self.set_up();
+        if self.theme == Theme::Routing {
+            self.publish_to_each();
+        }
         let verbs: Vec<Verb> = self.choose_verbs();
         let end: usize = self.sequence.steps.len() + 15 + self.dice.below(31);
         for queue in 0..self.plans.len() {
@@ -263,6 +268,18 @@ impl Generator<'_> {
             ]);
             self.send(end);
         }
+    }
+
+    /// Shows whether a queue with messages still works after something has ended in it.
+    fn use_again(&mut self) {
+        self.publish_some();
+        let ends: [fn(&mut Self); 3] = [Self::purge, Self::purge, Self::consume];
+        match self.theme {
+            Theme::Reuse => self.consume(),
+            _ => self.dice.pick(&ends)(self),
+        }
+        self.consume();
+        self.publish_some();
     }
 
     /// A stream answers basic.get and queue.purge by closing the connection, so it seldom gets them.
@@ -444,7 +461,8 @@ impl Generator<'_> {
     /// Makes messages die in the queue, if they can, and looks at where they go.
     fn kill(&mut self) {
         self.overfill();
-        if self.dice.percent(40) {
+        let source: usize = self.queue;
+        for _ in 0..self.dice.pick(&[0, 0, 1, 2, 4]) {
             let (pick, how) = (self.queue, Settlement::Reject { requeue: false });
             self.push(0, Action::Settle { pick, how });
         }
@@ -454,6 +472,10 @@ impl Generator<'_> {
         for target in self.targets_of(self.queue) {
             self.turn_to(target);
             self.get();
+        }
+        if self.dice.percent(25) {
+            self.turn_to(source);
+            self.republish();
         }
     }
 

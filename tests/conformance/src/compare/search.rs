@@ -166,7 +166,7 @@ impl<'a> Search<'a> {
                 && let Some(lost) = preflight::lost(target, 3.0 * self.timeout_factor, false).await
             {
                 outcome.obstacle = Some(format!(
-                    "{target}: {lost} during seed {seed}; with --jobs 1 that is the seed to blame"
+                    "{target}: {lost} during seed {seed}; if a sequence did that, --jobs 1 shows which"
                 ));
             }
         }

@@ -179,11 +179,10 @@ pub(super) fn short(text: &str) -> Name {
 
 /// A method whose other fields have their defaults: `method!(basic::Get { queue })`.
 macro_rules! method {
-    ($class:ident::$method:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {
-        amqp_codec::Method::from(amqp_codec::$class::$method {
-            $($field $(: $value)?,)*
-            ..Default::default()
-        })
-    };
+    ($class:ident::$method:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {{
+        #[allow(clippy::needless_update, reason = "some methods have no other fields")]
+        let fields = amqp_codec::$class::$method { $($field $(: $value)?,)* ..Default::default() };
+        amqp_codec::Method::from(fields)
+    }};
 }
 pub(super) use method;

@@ -4,8 +4,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use amqp_broker::{Broker, Permissions};
-use amqp_codec::{MethodId, ReplyCode, basic, channel, connection, short, tx};
-use amqp_tests::wrong::{Unit, client, rewrites, rewrites_properties, serve, shows_copies};
+use amqp_codec::{MethodId, ReplyCode, basic, connection, table, tx};
+use amqp_tests::wrong::{Unit, client, rewrites, rewrites_properties, serve};
 use tokio::process::Command;
 
 use crate::fuzz::recorded;
@@ -38,6 +38,7 @@ async fn equal_brokers_pass_and_what_one_lacks_is_named() {
     let (status, text) = compare(&format!("{urls} --seed 0 --sequences 10")).await;
     assert!(status == 0 && text.contains(": no difference\n"), "{text}");
     assert!(text.contains("\nleft out transactions: "), "{text}");
+    assert!(text.contains("a broker refuses it: transactions\n"));
     assert!(text.contains("\n10 sequences with ") && !text.contains("xyzzy"));
     assert_eq!(*declared.lock().expect("no panic"), [""; 0]);
 }
@@ -50,18 +51,15 @@ async fn each_kind_is_reduced_repeated_and_can_be_accepted() {
         .start()
         .await;
     let broker = broker.expect("a port");
-    let mut address = broker.address();
-    for fault in [
-        rewrites(|close: &mut channel::Close| close.reply_text = short!("<\x1b[2J>")),
-        rewrites_properties(MethodId::BASIC_GET_OK, shows_copies),
-        rewrites(|ack: &mut basic::Ack| ack.delivery_tag += u64::from(ack.delivery_tag == 3)),
-    ] {
-        address = serve(address, fault).await;
-    }
+    let adds_header = rewrites_properties(MethodId::BASIC_DELIVER, |properties| {
+        properties.headers = Some(table! { "x<\x1b>" => 1 }.into());
+    });
+    let miscounts = rewrites(|ack: &mut basic::Ack| ack.delivery_tag += ack.delivery_tag / 3);
+    let address = serve(serve(broker.address(), adds_header).await, miscounts).await;
     let folder = tempfile::tempdir().expect("a folder");
     let [json, xml, accepted] = ["json", "xml", "txt"].map(|name| folder.path().join(name));
     let url = format!("amqp://app:xyzzy@{address}");
-    let run = format!("{url} --like 4.0 --seed 0 --sequences 4 --only confirms,ack");
+    let run = format!("{url} --like 4.0 --seed 4 --sequences 6 --only confirms");
     let files = format!("--reduce-seconds 600 --json {json:?} --junit {xml:?}");
     let (status, text) = compare(&format!("{run} {files}")).await;
     assert_eq!(status, 1, "{text}");
@@ -72,30 +70,29 @@ async fn each_kind_is_reduced_repeated_and_can_be_accepted() {
             "{output}"
         );
     }
-    assert!(text.contains(r"<\u{1b}[2J>") && xml.contains(r"&lt;\u{1b}[2J&gt;"));
+    assert!(text.contains(r"x<\u{1b}>") && xml.contains(r"x&lt;\u{1b}&gt;"));
 
     let report: serde_json::Value = serde_json::from_str(&json).expect("JSON");
     let found = report["differences"].as_array().expect("a list");
     let kind = |index: usize| found[index]["kind"].as_str().expect("a text");
-    assert_eq!([kind(0), kind(1)], ["confirms:confirms", "header:bcc"]);
-    assert!(kind(found.len() - 1).starts_with("reply-text:"), "{text}");
-    assert_eq!(xml.matches("<failure ").count(), found.len(), "{xml}");
-    // Three publishes; and a declaration, a publish and a get.
+    assert_eq!([kind(0), kind(1)], ["confirms:confirms", "header:x___"]);
+    assert_eq!(xml.matches("<failure ").count(), 2, "{xml}");
+    // Three publishes; and a declaration, a publish and a consumer, perhaps with an exchange between.
     let steps = |index: usize| found[index]["steps"].as_array().expect("a list").len();
-    assert!(steps(0) <= 4 && steps(1) == 3, "{text}");
+    assert!(steps(0) <= 4 && steps(1) <= 5, "{text}");
 
     let (_, case) = found[1]["repeat"]
         .as_str()
         .and_then(|line| line.split_once("%2F'"))
         .expect("a command");
     let (status, again) = compare(&format!("{url} {case}")).await;
-    assert!(status == 1 && again.contains("\nheader:bcc: "), "{again}");
+    assert!(status == 1 && again.contains("\nheader:x___: "), "{again}");
 
-    let lines = "# ours\r\n  confirms:confirms  # in 2 of 3\r\n\r\nany:BCC\r\nreply-text\r\nqueues";
+    let lines = "# ours\r\n  confirms:confirms  # in 2 of 3\r\n\r\nany:X___\r\nqueues";
     std::fs::write(&accepted, lines).expect("a file");
     let (status, text) = compare(&format!("{run} --accept {accepted:?}")).await;
     assert!(
-        status == 0 && text.contains("\naccepted: any:bcc, in "),
+        status == 0 && text.contains("\naccepted: any:x___, in "),
         "{text}"
     );
     assert!(
@@ -119,6 +116,8 @@ async fn what_cannot_be_compared() {
             "line 2: a kind begins with one of messages, ",
         ),
         ("--json /", 2, "error: /: "),
+        ("--json same --junit same", 2, "two options name this file"),
+        ("--accept amqp://app:xyzzy@host", 2, "not a URL"),
         ("--without queues", 2, "the features are quorum, "),
         (&stranger, 3, "refuses the user nobody"),
         ("--seed 0 --steps 999", 1, "the run proves nothing"),

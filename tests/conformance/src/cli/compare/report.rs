@@ -95,7 +95,7 @@ impl Report {
                 repeat: repeat(arguments, targets, &finding.example.case),
                 steps: finding.example.moves,
                 answers: finding.example.answers,
-                is_reduced: finding.is_reduced || arguments.steps.is_some(),
+                is_reduced: finding.is_reduced,
             });
         }
     }
@@ -134,7 +134,7 @@ impl Report {
             lines.push(format!("      {label}: {answer}"));
         }
         if !difference.is_reduced {
-            lines.push("  A shorter sequence may exist. Raise --reduce-seconds.".to_owned());
+            lines.push("  Not fully reduced. This command reduces it further:".to_owned());
         }
         let text: String = lines.iter().map(|line| cut(line, WIDTH) + "\n").collect();
         format!("{text}  repeat: {}\n", escape::line(&difference.repeat))
@@ -156,13 +156,24 @@ impl Report {
         // These lines can be copied into a file for --accept.
         for difference in &self.differences {
             let (kind, sequences) = (&difference.kind, difference.sequences);
-            text += &format!("  {kind:<60} # in {sequences} of {}\n", self.sequences);
+            let remark: &str = if difference.is_reduced {
+                ""
+            } else {
+                ", not fully reduced"
+            };
+            text += &format!(
+                "  {kind:<60} # in {sequences} of {}{remark}\n",
+                self.sequences
+            );
         }
         for Accepted { kind, sequences } in &self.accepted {
             text += &match sequences {
                 0 => format!("accepted, but not seen: {kind}\n"),
                 _ => format!("accepted: {kind}, in {sequences} of {}\n", self.sequences),
             };
+        }
+        for LeftOut { feature, .. } in &self.left_out {
+            text += &format!("not compared, because a broker refuses it: {feature}\n");
         }
         for (count, what) in [
             (
@@ -183,7 +194,7 @@ impl Report {
 
     fn sum(&self) -> String {
         let found: String = match self.differences.len() {
-            0 if self.unexamined > 0 => "no difference is certain".to_owned(),
+            0 if self.unexamined > 0 => "no difference was confirmed yet".to_owned(),
             0 if self.accepted.iter().any(|accepted| accepted.sequences > 0) => {
                 "only accepted differences".to_owned()
             }

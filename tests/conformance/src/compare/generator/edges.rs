@@ -134,7 +134,7 @@ impl Generator<'_> {
     /// A name of up to 255 bytes. An error text that has a long one must be cut.
     fn odd_name(&mut self, start: &str) -> Name {
         let ends = [
-            "",
+            "ουρά",
             "ουρά",
             " a'b\"c",
             "/%2f~s",
@@ -222,8 +222,12 @@ impl Generator<'_> {
     }
 
     fn try_name(&mut self) {
-        self.begin_trial("name");
         let name: Name = self.odd_name(&format!("n{}", self.sequence.steps.len()));
+        self.begin_trial(if name.len() > 100 {
+            "long-name"
+        } else {
+            "name"
+        });
         let declare: queue::Declare<'static> = self.durable(&name, &[Classic]);
         match self.dice.below(6) {
             0 | 1 => self.send(queue::Declare {

@@ -26,7 +26,7 @@ impl Style {
         Self {
             priorities: is_rich || dice.percent(if theme == Theme::Queues { 60 } else { 20 }),
             expirations: is_rich || dice.percent(25),
-            copies: dice.percent(30),
+            copies: dice.percent(if theme == Theme::DeadLetters { 45 } else { 30 }),
             decimals: dice.percent(25),
             is_rich,
         }
@@ -53,6 +53,16 @@ impl Generator<'_> {
                     .extend(self.dice.pick(&["", "", "", "......"]).bytes()),
             }
             self.push(80, Action::Publish(Box::new(message)));
+        }
+    }
+
+    /// One key for every exchange. A binding must count only for its own.
+    pub(super) fn publish_to_each(&mut self) {
+        let key: Name = short(self.dice.pick(&["", "", "a"]));
+        for exchange in self.exchanges.clone() {
+            let mut message: Message = self.plain_message(key.clone());
+            message.publish.exchange = exchange.exchange;
+            self.push(0, Action::Publish(Box::new(message)));
         }
     }
 
@@ -181,6 +191,7 @@ fn values() -> Vec<Value<'static>> {
         Value::Void,
         "".into(),
         "ünï".into(),
+        "t".repeat(256).into(),
         "t".repeat(300).into(),
         "é".repeat(2000).into(),
         Value::LongStr(not_text.clone()),

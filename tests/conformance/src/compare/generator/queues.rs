@@ -90,7 +90,8 @@ impl Generator<'_> {
         let queue_type: QueueType = self.dice.pick(match self.theme {
             Theme::Routing => &[Classic, Classic, Classic, Classic, Classic, Quorum, Stream],
             _ if !self.targets_of(index).is_empty() => &[Classic, Quorum],
-            Theme::DeadLetters | Theme::Content => &[Classic, Quorum, Stream],
+            Theme::DeadLetters => &[Classic, Quorum, Stream],
+            Theme::Content => &[Classic, Quorum, Stream, Stream],
             _ => &[Classic, Classic, Classic, Quorum, Quorum, Stream],
         });
         let mut arguments = Table::default();
