@@ -203,11 +203,13 @@ async fn start_in_memory(
     arguments: &CompareArguments,
     live: &[Compared],
 ) -> Result<amqp_broker::Broker, Complaint> {
-    let is_older = |broker: &Compared| {
-        ["3.", "4.0", "4.1", "4.2"]
-            .iter()
-            .any(|series| broker.name.starts_with(&format!("RabbitMQ {series}")))
-    };
+    let older = [
+        "RabbitMQ 3.",
+        "RabbitMQ 4.0",
+        "RabbitMQ 4.1",
+        "RabbitMQ 4.2",
+    ];
+    let is_older = |broker: &Compared| older.iter().any(|old| broker.name.starts_with(old));
     let builder: amqp_broker::Builder = amqp_broker::Broker::builder();
     let builder: amqp_broker::Builder = match arguments.with {
         None => builder.version(arguments.like),

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use amqp_codec::basic::Properties;
 use amqp_codec::conversation::Feature;
-use amqp_codec::{Limits, Method, Table, Value, queue};
+use amqp_codec::{Limits, Method, Table, Value, queue, table};
 
 use super::sequence::{
     Action, Message, Mode, Name, QueueType, Sequence, Settlement, method, short,
@@ -110,12 +110,9 @@ pub(crate) async fn lack(broker: &Broker<'_>, feature: &str) -> Option<String> {
         Argument(queue_type, key, text) => {
             let number: Option<Value<'_>> = text.parse::<i32>().ok().map(Value::from);
             let flag: Option<Value<'_>> = text.parse::<bool>().ok().map(Value::from);
-            let entries = [
-                (short(key), number.or(flag).unwrap_or(text.into())),
-                (short("x-queue-type"), queue_type.name().into()),
-            ];
-            let count: usize = if key == "x-queue-type" { 1 } else { 2 };
-            let arguments: Table<'static> = entries.into_iter().take(count).collect();
+            let mut arguments: Table<'static> = table! { "x-queue-type" => queue_type.name() };
+            arguments.remove(key);
+            arguments.extend([(short(key), number.or(flag).unwrap_or(text.into()))]);
             let declare = method!(queue::Declare {
                 queue,
                 durable: true,

@@ -50,43 +50,8 @@ const THEMES: [Theme; 12] = [
     Theme::Transactions,
 ];
 
-type Verb = fn(&mut Generator<'_>);
+type Verb<'n> = fn(&mut Generator<'n>);
 
-/// Each verb with its usual weight, and the theme in which it has five times as much.
-const VERBS: &[(Verb, usize, Option<Theme>)] = &[
-    (|generator| generator.publish_some(), 24, None),
-    (|generator| generator.settle_some(), 24, None),
-    (|generator| generator.consume(), 8, Some(Theme::Reuse)),
-    (|generator| generator.get(), 8, None),
-    (|generator| generator.kill(), 1, Some(Theme::DeadLetters)),
-    (
-        |generator| generator.republish(),
-        1,
-        Some(Theme::DeadLetters),
-    ),
-    (|generator| generator.cancel(), 4, Some(Theme::Reuse)),
-    (|generator| generator.qos(&[0, 1, 2, 3]), 2, None),
-    (
-        |generator| generator.recover(),
-        3,
-        Some(Theme::Transactions),
-    ),
-    (|generator| generator.doubt(), 3, Some(Theme::Transactions)),
-    (|generator| generator.use_again(), 3, Some(Theme::Queues)),
-    (|generator| generator.use_again(), 2, Some(Theme::Reuse)),
-    (|generator| generator.close(), 4, None),
-    (|generator| generator.purge(), 3, None),
-    (|generator| generator.delete(), 1, None),
-    (|generator| generator.replace(), 2, Some(Theme::Reuse)),
-    (|generator| generator.declare(), 3, None),
-    (|generator| generator.rebind(), 3, Some(Theme::Routing)),
-    (
-        |generator| generator.change_exchange(),
-        2,
-        Some(Theme::Routing),
-    ),
-    (|generator| generator.misuse(), 1, None),
-];
 /// The first verbs are in every sequence.
 const BASIC_VERBS: usize = 2;
 
@@ -149,14 +114,38 @@ struct Generator<'n> {
     trial: Option<Trial>,
 }
 
-impl Generator<'_> {
+impl<'n> Generator<'n> {
+    /// Each verb with its usual weight, and the theme in which it has five times as much.
+    const VERBS: [(Verb<'n>, usize, Option<Theme>); 20] = [
+        (Self::publish_some, 24, None),
+        (Self::settle_some, 24, None),
+        (Self::consume, 8, Some(Theme::Reuse)),
+        (Self::get, 8, None),
+        (Self::kill, 1, Some(Theme::DeadLetters)),
+        (Self::republish, 1, Some(Theme::DeadLetters)),
+        (Self::cancel, 4, Some(Theme::Reuse)),
+        (|generator| generator.qos(&[0, 1, 2, 3]), 2, None),
+        (Self::recover, 3, Some(Theme::Transactions)),
+        (Self::doubt, 3, Some(Theme::Transactions)),
+        (Self::use_again, 3, Some(Theme::Queues)),
+        (Self::use_again, 2, Some(Theme::Reuse)),
+        (Self::close, 4, None),
+        (Self::purge, 3, None),
+        (Self::delete, 1, None),
+        (Self::replace, 2, Some(Theme::Reuse)),
+        (Self::declare, 3, None),
+        (Self::rebind, 3, Some(Theme::Routing)),
+        (Self::change_exchange, 2, Some(Theme::Routing)),
+        (Self::misuse, 1, None),
+    ];
+
     fn work(&mut self) {
         self.plan_queues();
         self.set_up();
         if self.theme == Theme::Routing {
             self.publish_to_each();
         }
-        let verbs: Vec<Verb> = self.choose_verbs();
+        let verbs: Vec<Verb<'n>> = self.choose_verbs();
         let end: usize = self.sequence.steps.len() + 15 + self.dice.below(31);
         for queue in 0..self.plans.len() {
             if self.theme == Theme::DeadLetters && self.dice.percent(75) {
@@ -177,10 +166,10 @@ impl Generator<'_> {
     }
 
     /// Each verb as often as its weight says.
-    fn choose_verbs(&mut self) -> Vec<Verb> {
-        let favourite: usize = self.dice.below(VERBS.len());
-        let mut verbs: Vec<Verb> = Vec::new();
-        for (index, &(verb, weight, theme)) in VERBS.iter().enumerate() {
+    fn choose_verbs(&mut self) -> Vec<Verb<'n>> {
+        let favourite: usize = self.dice.below(Self::VERBS.len());
+        let mut verbs: Vec<Verb<'n>> = Vec::new();
+        for (index, &(verb, weight, theme)) in Self::VERBS.iter().enumerate() {
             let count: usize = match index {
                 _ if theme == Some(self.theme) => 5 * weight,
                 _ if index == favourite => weight + 12,
@@ -254,18 +243,16 @@ impl Generator<'_> {
             self.publish_some();
             self.send(tx::Commit::default());
             self.settle_some();
-            self.dice.pick::<fn(&mut Self)>(&[
+            let others: [Verb<'n>; 5] = [
                 Self::recover,
                 Self::recover,
                 Self::cancel,
                 Self::purge,
                 Self::get,
-            ])(self);
-            let end: Method<'static> = self.dice.pick(&[
-                method!(tx::Commit {}),
-                method!(tx::Rollback {}),
-                method!(tx::Rollback {}),
-            ]);
+            ];
+            self.dice.pick(&others)(self);
+            let (commit, rollback) = (method!(tx::Commit {}), method!(tx::Rollback {}));
+            let end: Method<'static> = self.dice.pick(&[commit, rollback.clone(), rollback]);
             self.send(end);
         }
     }
@@ -273,7 +260,7 @@ impl Generator<'_> {
     /// Shows whether a queue with messages still works after something has ended in it.
     fn use_again(&mut self) {
         self.publish_some();
-        let ends: [fn(&mut Self); 3] = [Self::purge, Self::purge, Self::consume];
+        let ends: [Verb<'n>; 3] = [Self::purge, Self::purge, Self::consume];
         match self.theme {
             Theme::Reuse => self.consume(),
             _ => self.dice.pick(&ends)(self),

@@ -62,27 +62,16 @@ fn fits_a_word(char: char) -> bool {
 
 impl Kind {
     pub(super) fn new(class: Class) -> Self {
-        Self {
-            class,
-            words: BTreeSet::new(),
-        }
+        let words: BTreeSet<String> = BTreeSet::new();
+        Self { class, words }
     }
 
     pub(super) fn with<'w>(mut self, words: impl IntoIterator<Item = &'w str>) -> Self {
-        let fit = |word: &str| -> String {
-            let chars = word.chars().take(WORD_MAX);
-            chars
-                .map(|char| {
-                    if fits_a_word(char) {
-                        char.to_ascii_lowercase()
-                    } else {
-                        '_'
-                    }
-                })
-                .collect()
-        };
-        self.words
-            .extend(words.into_iter().filter(|word| !word.is_empty()).map(fit));
+        let fit = |char: char| if fits_a_word(char) { char } else { '_' };
+        for word in words.into_iter().filter(|word| !word.is_empty()) {
+            let word: String = word.chars().take(WORD_MAX).map(fit).collect();
+            self.words.insert(word.to_lowercase());
+        }
         self
     }
 
