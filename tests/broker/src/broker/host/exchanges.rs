@@ -163,10 +163,16 @@ impl<S: Subscriber> VirtualHost<S> {
                 .get(&exchange)
                 .is_some_and(|source| source.bindings.contains(&entry, arguments))
         };
-        if !adds && !self.find(queue).is_some_and(|queue| is_bound(queue.id)) {
-            return Ok(());
-        }
-        let queue: QueueId = self.usable(client, queue)?.id;
+        let queue: QueueId = match self.find(queue) {
+            _ if adds => self.usable(client, queue)?.id,
+            Some(found) if !is_bound(found.id) => return Ok(()),
+            Some(found) if found.owner.is_some_and(|owner| owner != client.connection) => {
+                return Err(Refusal::locked(queue, &self.name));
+            }
+            // An unbind succeeds even if the queue is down.
+            Some(found) => found.id,
+            None => return Ok(()),
+        };
         self.change_binding(&exchange, key, Destination::Queue(queue), arguments, adds)
     }
 
