@@ -31,6 +31,8 @@ pub struct Check {
     pub expects: &'static str,
     /// Whether it would hurt a broker that others use: it then needs `--hurt`, and runs alone.
     pub hurts: bool,
+    /// Whether it moves many megabytes. It then runs alone, or it would make others time out.
+    pub(crate) is_large: bool,
     /// How long it may take at most, cleaning up not counted.
     pub deadline: Duration,
     pub(crate) labels: Labels,
@@ -122,6 +124,7 @@ pub fn check(name: &'static str) -> Builder {
         sends: "",
         expects: "",
         hurts: false,
+        is_large: false,
         deadline: DEADLINE,
         labels: Labels::default(),
     }
@@ -138,6 +141,7 @@ pub struct Builder {
     sends: &'static str,
     expects: &'static str,
     hurts: bool,
+    is_large: bool,
     deadline: Duration,
     labels: Labels,
 }
@@ -183,6 +187,12 @@ impl Builder {
     /// It would hurt a broker that others use.
     pub fn hurts(mut self) -> Self {
         self.hurts = true;
+        self
+    }
+
+    /// It moves many megabytes, so it runs alone and may take longer.
+    pub(crate) fn large(mut self) -> Self {
+        (self.is_large, self.deadline) = (true, 3 * DEADLINE);
         self
     }
 
@@ -242,6 +252,7 @@ impl Builder {
             sends: self.sends,
             expects: self.expects,
             hurts: self.hurts,
+            is_large: self.is_large,
             deadline: self.deadline,
             labels: self.labels,
             body,

@@ -105,6 +105,7 @@ pub(super) fn checks() -> Vec<Check> {
             .harm(Harm::Messages)
             .run(async |cx| successor_stays(cx, [End::CancelLastConsumer, End::CutLastConsumer]).await),
         race("queue.race/stalled-consumer-is-cut-off")
+            .large()
             .must(Spec("basic.ack"), "messages come back from a consumer that is lost in the middle of a delivery")
             .sends("8 MiB to a consumer that has stopped reading; its connection is cut")
             .expects("all messages are ready again")
@@ -115,6 +116,7 @@ pub(super) fn checks() -> Vec<Check> {
                 client.expect_kept_count(1, &round.queue, BURST as u32).await
             }),
         race("queue.race/stalled-consumer-was-the-last")
+            .large()
             .must(Spec("queue.declare.auto-delete"), "an auto-delete queue goes with a consumer that is lost in the middle of a delivery")
             .sends("8 MiB to the only consumer of an auto-delete queue, which has stopped reading; its connection is cut")
             .expects("the queue goes")
@@ -124,6 +126,7 @@ pub(super) fn checks() -> Vec<Check> {
                 client.until_gone(1, &round.queue).await
             }),
         race("queue.race/stalled-consumer-loses-its-queue")
+            .large()
             .must(Spec("queue.delete"), "a queue can be deleted in the middle of a delivery, which still arrives whole")
             .sends("8 MiB to a consumer that has stopped reading; another connection deletes the queue; the consumer reads on")
             .expects("delete-ok; whole messages, and a channel that still answers")
@@ -181,6 +184,7 @@ async fn successor_stays(cx: &Context, ends: [End; 2]) -> Outcome {
 async fn stall(cx: &Context, end: End) -> Result<(Connection, Connection, Round), Failure> {
     let (round, mut stalled) = Round::begin(cx, end, 0).await?;
     let (queue, mut client) = (&round.queue, cx.open_channel().await?);
+    client.set_patience(4 * client.patience());
     for _ in 0..BURST {
         client.publish(1, "", queue, vec![0; 1 << 20]).await?;
     }

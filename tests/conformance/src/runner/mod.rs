@@ -97,7 +97,8 @@ pub struct Found {
 
 /// Runs the checks; `done` is told of each result as soon as it is certain.
 ///
-/// Checks that hurt run after all others, one at a time. When a check sees nothing of the broker any more, a connection of
+/// Checks that hurt or move many megabytes run after all others, one at a time.
+/// When a check sees nothing of the broker any more, a connection of
 /// the runner's finds out whether the broker still declares, routes and gives out messages. If not, it is
 /// [restarted](Options::restart), or waited for. The checks that were under way at its last sign of life then run again,
 /// each by itself, and if none of them does it again those that began later: whose doing it was shows then, and that check
@@ -158,19 +159,20 @@ pub(crate) async fn run_and_learn(
     let mut progress = Progress::new(&run, &cases, profile, &mut done);
     let (mut last, cases): (VecDeque<Case>, VecDeque<Case>) =
         cases.into_iter().partition(|case| case.check.name == LAST);
-    let (mut hurting, mut others): (VecDeque<Case>, VecDeque<Case>) =
-        cases.into_iter().partition(|case| case.check.hurts);
+    let (mut alone, mut others): (VecDeque<Case>, VecDeque<Case>) = cases
+        .into_iter()
+        .partition(|case| case.check.hurts || case.check.is_large);
     let all = async {
         run.look().await;
         run.all(&mut others, options.jobs.max(1), &mut progress)
             .await;
-        run.all(&mut hurting, 1, &mut progress).await;
+        run.all(&mut alone, 1, &mut progress).await;
         run.each_alone(&mut last, &mut progress).await;
         run.all(&mut others, 1, &mut progress).await;
         run.sweep().await;
     };
     LocalSet::new().run_until(all).await;
-    for case in others.into_iter().chain(hurting).chain(last) {
+    for case in others.into_iter().chain(alone).chain(last) {
         progress.record_not_run(case, run.why());
     }
     let there = run.unannounced.take().into_iter().filter(|(_, has)| *has);

@@ -159,7 +159,7 @@ fn blocked<'a>(found: &'a Found, culprit: &str) -> Vec<&'a CheckResult> {
     blocked
 }
 
-/// The whole suite, but for the checks that wait for the clock of the broker, and those of limits. On a busy machine, their
+/// The whole suite, but for the checks that wait for the clock of the broker, the large ones and those of limits. On a busy machine, their
 /// megabytes take longer through two proxies than a check waits.
 #[tokio::test]
 async fn two_faults_fail_only_the_checks_of_their_rules() {

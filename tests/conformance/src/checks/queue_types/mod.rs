@@ -50,6 +50,8 @@ struct Entry {
     since: Option<u32>,
     /// The last edition in which it may judge a broker differently than before.
     changed: Option<u32>,
+    #[serde(default)]
+    large: bool,
     steps: Script,
 }
 
@@ -100,6 +102,9 @@ pub(super) fn checks() -> Vec<Check> {
             .since(case.entry.since.unwrap_or(FIRST_EDITION));
         if let Some(harm) = case.entry.harm {
             builder = builder.harm(harm);
+        }
+        if case.entry.large {
+            builder = builder.large();
         }
         builder.run(async move |cx| player::play(cx, case.kind, &case.entry.steps).await)
     });
