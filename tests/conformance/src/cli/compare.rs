@@ -26,7 +26,7 @@ use report::{Compared, LeftOut, Report};
 
 /// The environment variable with the password for a URL of `--with` that has none.
 const WITH_PASSWORD: &str = "AMQP_CONFORMANCE_WITH_PASSWORD";
-const SECONDS: u64 = 25;
+const SECONDS: u64 = 20;
 /// By default a slow machine plays so many all the same. Fewer would miss too much.
 const SEQUENCES_MIN: u64 = 72;
 const ACCEPT_MAX_MIB: u64 = 1;
@@ -44,7 +44,7 @@ pub(super) struct CompareArguments {
     /// What the broker in memory behaves like: RabbitMQ 4.0 or 4.3, lavinmq or robustmq.
     #[arg(long, value_name = "VERSION", default_value = "4.3")]
     like: Version,
-    /// Begins no further sequence after this time [default: 25, but not before 72 sequences; no
+    /// Begins no further sequence after this time [default: 20, but not before 72 sequences; no
     /// limit with --sequences]
     #[arg(long, value_parser = value_parser!(u64).range(1..))]
     seconds: Option<u64>,
@@ -203,12 +203,7 @@ async fn start_in_memory(
     arguments: &CompareArguments,
     live: &[Compared],
 ) -> Result<amqp_broker::Broker, Complaint> {
-    let older = [
-        "RabbitMQ 3.",
-        "RabbitMQ 4.0",
-        "RabbitMQ 4.1",
-        "RabbitMQ 4.2",
-    ];
+    let older = ["3.", "4.0", "4.1", "4.2"].map(|series| format!("RabbitMQ {series}"));
     let is_older = |broker: &Compared| older.iter().any(|old| broker.name.starts_with(old));
     let builder: amqp_broker::Builder = amqp_broker::Broker::builder();
     let builder: amqp_broker::Builder = match arguments.with {

@@ -35,11 +35,11 @@ enum Theme {
 }
 
 /// The themes take turns, so that a short run has them all.
-const THEMES: [Theme; 12] = [
+const THEMES: [Theme; 11] = [
     Theme::Queues,
     Theme::DeadLetters,
     Theme::Routing,
-    Theme::Edges,
+    Theme::Transactions,
     Theme::DeadLetters,
     Theme::Content,
     Theme::Queues,
@@ -47,8 +47,9 @@ const THEMES: [Theme; 12] = [
     Theme::DeadLetters,
     Theme::Transactions,
     Theme::Routing,
-    Theme::Transactions,
 ];
+/// One in so many sequences tries edge values instead.
+const EDGES_EVERY: u64 = 7;
 
 type Verb<'n> = fn(&mut Generator<'n>);
 
@@ -56,7 +57,10 @@ type Verb<'n> = fn(&mut Generator<'n>);
 const BASIC_VERBS: usize = 2;
 
 pub(super) fn generate(seed: u64, names: &Names) -> Sequence {
-    let theme: Theme = THEMES[(seed % THEMES.len() as u64) as usize];
+    let theme: Theme = match seed % EDGES_EVERY {
+        3 => Theme::Edges,
+        _ => THEMES[(seed % THEMES.len() as u64) as usize],
+    };
     let mut dice = Dice::new(seed);
     let mut generator = Generator {
         sequence: Sequence {
@@ -75,7 +79,7 @@ pub(super) fn generate(seed: u64, names: &Names) -> Sequence {
         trial: None,
     };
     match theme {
-        Theme::Edges => generator.try_edges(),
+        Theme::Edges => generator.try_edges(seed / EDGES_EVERY),
         _ => generator.work(),
     }
     generator.sequence
@@ -142,15 +146,19 @@ impl<'n> Generator<'n> {
     fn work(&mut self) {
         self.plan_queues();
         self.set_up();
-        if self.theme == Theme::Routing {
-            self.publish_to_each();
-        }
         let verbs: Vec<Verb<'n>> = self.choose_verbs();
         let end: usize = self.sequence.steps.len() + 15 + self.dice.below(31);
+        // Chance alone would seldom put these steps in a row.
+        let opening: Verb<'n> = match self.theme {
+            Theme::DeadLetters | Theme::Content => Self::kill,
+            Theme::Routing => Self::publish_to_each,
+            Theme::Transactions => Self::doubt,
+            Theme::Queues | Theme::Reuse | Theme::Edges => Self::use_again,
+        };
         for queue in 0..self.plans.len() {
-            if self.theme == Theme::DeadLetters && self.dice.percent(75) {
+            if self.dice.percent(80) {
                 self.turn_to(queue);
-                self.kill();
+                opening(self);
             }
         }
         while self.sequence.steps.len() < end {
@@ -243,14 +251,8 @@ impl<'n> Generator<'n> {
             self.publish_some();
             self.send(tx::Commit::default());
             self.settle_some();
-            let others: [Verb<'n>; 5] = [
-                Self::recover,
-                Self::recover,
-                Self::cancel,
-                Self::purge,
-                Self::get,
-            ];
-            self.dice.pick(&others)(self);
+            let others: [Verb<'n>; 3] = [Self::cancel, Self::purge, Self::get];
+            self.dice.maybe(50, &others).unwrap_or(Self::recover)(self);
             let (commit, rollback) = (method!(tx::Commit {}), method!(tx::Rollback {}));
             let end: Method<'static> = self.dice.pick(&[commit, rollback.clone(), rollback]);
             self.send(end);
@@ -408,10 +410,8 @@ impl<'n> Generator<'n> {
         if self.sequence.queues[self.queue].source.is_none() && !self.has_transactions() {
             offsets.extend(["last", "last"].map(Value::from));
         }
-        let is_single = self
-            .declaration()
-            .arguments
-            .get_bool("x-single-active-consumer");
+        let of_queue: &Table<'static> = &self.declaration().arguments;
+        let is_single: Option<bool> = of_queue.get_bool("x-single-active-consumer");
         let (offset, priority): (usize, usize) = match QueueType::of(self.declaration()) {
             QueueType::Stream => (85, 3),
             // RabbitMQ keeps a single active consumer that ends while it gives way to a priority.

@@ -17,7 +17,7 @@ use super::generator::generate;
 use super::kind::{Class, Kind};
 use super::player::{Move, Player};
 use super::seen::{Role, Seen, Symptom};
-use super::sequence::{Action, Names, Sequence, Step, Trial};
+use super::sequence::{Action, Names, QueueType, Sequence, Step, Trial};
 
 /// How many moves a step may take. A broker could cancel the watcher again and again.
 const MOVES_MAX: usize = 10;
@@ -72,7 +72,9 @@ pub(super) struct Pace {
 pub(crate) struct Difference {
     /// What is known of its kind without a reduction.
     pub(super) symptom: Kind,
-    /// Whether that says too little, so that the features of the case complete the kind.
+    /// The type of the queue whose messages differ, if that is the symptom.
+    pub(super) place: Option<QueueType>,
+    /// Whether the symptom says too little, so that the features of the case complete the kind.
     pub(super) needs_features: bool,
     /// The steps that were played, and the features that they use.
     pub(crate) case: Case,
@@ -83,7 +85,14 @@ pub(crate) struct Difference {
     pub(crate) answers: [String; 2],
 }
 
+/// Differences that may well have one cause.
+pub(super) type Group = (Kind, Option<QueueType>);
+
 impl Difference {
+    pub(super) fn group(&self) -> Group {
+        (self.symptom.clone(), self.place)
+    }
+
     pub(crate) fn kind(&self) -> Kind {
         match self.needs_features {
             true => self.with_features(),
@@ -304,6 +313,7 @@ impl<'a> Game<'a> {
         };
         let trial: Option<Trial> = trial.filter(|_| needs_features || class == Class::ReplyCode);
         let kind: Kind = Kind::new(class).with([word, trial.map_or("", |trial| trial.subject)]);
+        let place: Option<QueueType> = self.live[0].place_of_difference(self.views()[1]);
         let known: &mut Vec<Difference> = &mut self.outcome.differences;
         if known.len() < DIFFERENCES_MAX && known.iter().all(|known| known.symptom != kind) {
             let mut case: Case = self.case.clone();
@@ -312,6 +322,7 @@ impl<'a> Game<'a> {
             case.features = features;
             known.push(Difference {
                 symptom: kind,
+                place: place.filter(|_| matches!(class, Class::Messages | Class::Order)),
                 needs_features,
                 case,
                 doubtful: doubtful(&sequence, &symptom.answers.join(" ")),

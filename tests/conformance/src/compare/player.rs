@@ -13,7 +13,7 @@ use super::client::{Client, Endpoint};
 use super::describe;
 use super::seen::{Counts, Seen};
 use super::sequence::{
-    Action, Message, Mode, Names, QueueType, Sequence, Settlement, Step, method, short,
+    Action, Message, Mode, Name, Names, QueueType, Sequence, Settlement, Step, method, short,
 };
 use super::working::{Channel, Held};
 use crate::record::Leftover;
@@ -44,6 +44,10 @@ impl Move {
             message: Some(message),
             ..publish
         }
+    }
+
+    fn cancel(client: usize, consumer_tag: Name) -> Self {
+        Self::new(client, method!(basic::Cancel { consumer_tag }))
     }
 
     pub(super) fn verb(&self) -> String {
@@ -137,12 +141,8 @@ impl<'a> Player<'a> {
             QueueType::of(declare) == QueueType::Stream && !is_watched
         })?;
         if !std::mem::replace(&mut self.watcher_has_limit, true) {
-            return Some(Move::new(
-                watcher,
-                method!(basic::Qos {
-                    prefetch_count: 1000
-                }),
-            ));
+            let prefetch_count: u16 = 1000;
+            return Some(Move::new(watcher, method!(basic::Qos { prefetch_count })));
         }
         let consume: Method<'static> = method!(basic::Consume {
             queue: declare.queue.clone(),
@@ -180,16 +180,8 @@ impl<'a> Player<'a> {
             Action::Cancel { pick } => {
                 let (client, channel) =
                     channels.find(|(_, channel)| !channel.consumers.is_empty())?;
-                let tag: &String = channel
-                    .consumers
-                    .keys()
-                    .nth(pick % channel.consumers.len())?;
-                Move::new(
-                    client,
-                    method!(basic::Cancel {
-                        consumer_tag: short(tag)
-                    }),
-                )
+                let mut tags = channel.consumers.keys();
+                Move::cancel(client, short(tags.nth(pick % tags.len())?))
             }
             &Action::Settle { pick, how } => {
                 match channels.find(|(_, channel)| !channel.held().is_empty()) {
@@ -221,6 +213,15 @@ impl<'a> Player<'a> {
 
     fn label(&self, declare: &queue::Declare<'_>) -> String {
         self.names.hide(&declare.queue.to_string_lossy())
+    }
+
+    /// The type of a queue of which the other view shows something else.
+    pub(super) fn place_of_difference(&self, other: &Seen) -> Option<QueueType> {
+        let types = self.declared.values().filter_map(|declare| {
+            let queue: String = self.label(declare);
+            (self.seen.at(&queue) != other.at(&queue)).then(|| QueueType::of(declare))
+        });
+        types.max()
     }
 
     /// The move in words. The first on a channel says how that was set up.

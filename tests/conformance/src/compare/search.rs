@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 
 use super::features;
 use super::kind::Kind;
-use super::play::{Brokers, Case, Difference, Outcome, Pace, play};
+use super::play::{Brokers, Case, Difference, Group, Outcome, Pace, play};
 use crate::preflight;
 
 const FAST: Pace = pace(300, 0);
@@ -63,9 +63,9 @@ impl Findings {
         self.kinds.keys().any(|known| known.covers(kind))
     }
 
-    fn has_symptom(&self, symptom: &Kind) -> bool {
+    fn has_one_like(&self, difference: &Difference) -> bool {
         let mut findings = self.kinds.values();
-        findings.any(|finding| finding.example.symptom == *symptom)
+        findings.any(|finding| finding.example.group() == difference.group())
     }
 
     /// Counts the difference if its kind is accepted or known.
@@ -131,7 +131,7 @@ impl<'a> Search<'a> {
     pub(crate) async fn run(&self, cases: impl Iterator<Item = Case>, reduce_time: Duration) {
         let mut cases = cases.take_while(|_| !self.stop.get()).peekable();
         while cases.peek().is_some() {
-            let mut by_symptom: BTreeMap<Kind, Vec<Difference>> = BTreeMap::new();
+            let mut groups: BTreeMap<Group, Vec<Difference>> = BTreeMap::new();
             let mut outcomes = stream::iter(cases.by_ref().take(ROUND))
                 .map(async |case| self.attempt(&case, FAST).await)
                 .buffer_unordered(self.jobs);
@@ -143,15 +143,15 @@ impl<'a> Search<'a> {
                 for difference in outcome.differences {
                     if !findings.absorb(&difference) {
                         findings.unexamined += 1;
-                        let symptom: Kind = difference.symptom.clone();
-                        by_symptom.entry(symptom).or_default().push(difference);
+                        let group: Group = difference.group();
+                        groups.entry(group).or_default().push(difference);
                     }
                 }
             }
             let began = Instant::now();
             let has_time = || began.elapsed() < reduce_time && !self.stop.get();
             let examine = |alike| self.examine_all(alike, &has_time);
-            join_all(by_symptom.into_values().map(examine)).await;
+            join_all(groups.into_values().map(examine)).await;
         }
     }
 
@@ -186,23 +186,18 @@ impl<'a> Search<'a> {
     /// The shortest come first: they are the cheapest to reduce, and may explain the others.
     async fn examine_all(&self, mut alike: Vec<Difference>, has_time: &impl Fn() -> bool) {
         alike.sort_by_key(|difference| difference.moves.len());
-        // Where features name the kind, one symptom can have several causes.
-        let width: usize = 1 + usize::from(alike.iter().any(|one| one.needs_features));
-        let examine = async |difference: Difference| {
+        for difference in alike {
             if self.examine(difference, has_time).await {
                 self.findings.borrow_mut().unexamined -= 1;
             }
-        };
-        stream::iter(alike)
-            .for_each_concurrent(width, examine)
-            .await;
+        }
     }
 
     /// Returns whether it has come to a result.
     async fn examine(&self, first: Difference, has_time: &impl Fn() -> bool) -> bool {
         let symptom: &Kind = &first.symptom;
-        // Without a reduction, a second example of a symptom would only be noise.
-        let is_noise = || !has_time() && self.findings.borrow().has_symptom(symptom);
+        // Without a reduction, a second example of a group would only be noise.
+        let is_noise = || !has_time() && self.findings.borrow().has_one_like(&first);
         if self.findings.borrow_mut().absorb(&first) {
             return true;
         } else if self.stop.get() || self.findings.borrow().kinds.len() >= KINDS_MAX || is_noise() {

@@ -108,6 +108,13 @@ impl Seen {
         !self.texts(&[role]).is_empty()
     }
 
+    /// The counts of a queue, and what its consumers get.
+    pub(super) fn at(&self, queue: &str) -> (Option<&Counts>, Vec<(&str, &str)>) {
+        let mut texts: Vec<(&str, &str)> = self.texts(&[]);
+        texts.retain(|(lane, _)| lane.ends_with(queue));
+        (self.counts.get(queue), texts)
+    }
+
     fn ready(&self) -> Vec<Option<u32>> {
         self.counts.values().map(|counts| counts.ready).collect()
     }

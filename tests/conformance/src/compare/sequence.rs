@@ -13,7 +13,7 @@ pub(super) enum Mode {
     Transactions,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum QueueType {
     Classic,
     Quorum,

@@ -3,7 +3,7 @@
 use amqp_codec::{Table, Value, queue};
 
 use super::super::sequence::QueueType::{self, Classic, Quorum, Stream};
-use super::super::sequence::{Action, Message, Name, Trial, method, short};
+use super::super::sequence::{Message, Name, Trial, method, short};
 use super::dice::set;
 use super::{Generator, HOUR};
 
@@ -26,6 +26,7 @@ type Argument = (&'static str, Values, &'static [QueueType]);
 
 const BOTH: &[QueueType] = &[Classic, Classic, Quorum];
 const ALL: &[QueueType] = &[Classic, Quorum, Stream];
+const MATCHES: Values = Texts(&["", "ALL", "any"]);
 
 #[rustfmt::skip]
 const OF_QUEUES: &[Argument] = &[
@@ -75,14 +76,15 @@ const EXPIRATIONS: &[&str] = &[
 ];
 
 impl Generator<'_> {
-    pub(super) fn try_edges(&mut self) {
-        for &argument in OF_QUEUES.iter().chain(OF_QUEUES) {
-            self.try_queue(argument);
+    /// `turn` counts the sequences of this theme.
+    pub(super) fn try_edges(&mut self, turn: u64) {
+        for &argument in OF_QUEUES {
+            self.try_queue(argument, turn);
         }
         for &argument in OF_CONSUMERS {
-            self.try_consumer(argument);
+            self.try_consumer(argument, turn);
         }
-        for _ in 0..4 {
+        for _ in 0..3 {
             self.try_name();
             self.try_property();
             self.try_exchange();
@@ -96,51 +98,40 @@ impl Generator<'_> {
         self.names.own(&format!("t{number}"))
     }
 
-    fn value(&mut self, values: Values) -> Value<'static> {
-        let large = [
-            Value::U32(u32::MAX),
-            Value::I64(1 << 32),
-            Value::I64(i64::MAX),
-        ];
-        match values {
-            _ if self.dice.percent(20) => {
-                let text: Value<'_> = String::from(&self.names.own("text")).into();
-                self.dice.pick(&[
-                    text,
-                    true.into(),
-                    Value::I8(-1),
-                    Value::F64(1.5),
-                    Value::Void,
-                ])
-            }
-            Count if self.dice.percent(35) => self.dice.pick(&large),
-            Count => self.dice.pick(&[-1, 0, 0, 1, 2, 255, 256]).into(),
-            Numbers(numbers) => self.dice.pick(numbers).into(),
+    /// The values of this sort, and a few of other types.
+    fn values(&mut self, values: Values) -> Vec<Value<'static>> {
+        let numbers = |numbers: &[i64]| numbers.iter().copied().map(Value::from).collect();
+        let mut all: Vec<Value<'static>> = match values {
+            Count => numbers(&[-1, 0, 1, 2, 255, 256, u32::MAX.into(), 1 << 32, i64::MAX]),
+            Numbers(few) => numbers(few),
             // The last is just above ten years. A much longer timeout crashes a quorum queue.
-            Time => self
-                .dice
-                .pick(&[-1, 0, HOUR.into(), 1 << 32, 315_360_000_001_i64])
-                .into(),
-            Flag => self
-                .dice
-                .pick(&[true.into(), false.into(), 1.into(), "true".into()]),
+            Time => numbers(&[-1, 0, HOUR.into(), 1 << 32, 315_360_000_001]),
+            Flag => vec![false.into(), 1.into(), "true".into()],
             // Outside of a trial, a long name would make the kind of its difference hard to tell.
-            Own if self.trial.is_none() => String::from(&self.names.own("other")).into(),
-            Own => String::from(&self.odd_name("other")).into(),
-            Texts(texts) => self.dice.pick(texts).into(),
-        }
+            Own if self.trial.is_none() => Vec::new(),
+            Own => vec![String::from(&self.odd_name("other")).into()],
+            Texts(texts) => texts.iter().copied().map(Value::from).collect(),
+        };
+        all.push(String::from(&self.names.own("text")).into());
+        all.extend([true.into(), Value::I8(-1), Value::F64(1.5), Value::Void]);
+        all
+    }
+
+    fn value(&mut self, values: Values) -> Value<'static> {
+        let all: Vec<Value<'static>> = self.values(values);
+        self.dice.pick(&all)
+    }
+
+    /// Successive turns go through all values, so that a short run misses none.
+    fn value_in_turn(&mut self, values: Values, turn: u64) -> Value<'static> {
+        let mut all: Vec<Value<'static>> = self.values(values);
+        all.swap_remove((turn % all.len() as u64) as usize)
     }
 
     /// A name of up to 255 bytes. An error text that has a long one must be cut.
     fn odd_name(&mut self, start: &str) -> Name {
-        let ends = [
-            "ουρά",
-            "ουρά",
-            " a'b\"c",
-            "/%2f~s",
-            &"n".repeat(255),
-            &"ο".repeat(255),
-        ];
+        let (latin, greek) = ("n".repeat(255), "ο".repeat(255));
+        let ends = ["ουρά", "ουρά", " a'b\"c", "/%2f~s", &latin, &greek];
         let end: &str = self.dice.pick(&ends);
         self.names.own(&format!("{start}{end}"))
     }
@@ -179,7 +170,7 @@ impl Generator<'_> {
 
     /// Shows whether the queue still works, and deletes it.
     fn use_queue(&mut self, declare: queue::Declare<'static>, message: Message) {
-        self.push(0, Action::Publish(Box::new(message)));
+        self.publish(0, message);
         if QueueType::of(&declare) != Stream {
             self.send(method!(basic::Get {
                 queue: declare.queue.clone(),
@@ -191,25 +182,23 @@ impl Generator<'_> {
         }));
     }
 
-    fn try_queue(&mut self, (key, values, types): Argument) {
+    fn try_queue(&mut self, (key, values, types): Argument, turn: u64) {
         let queue: Name = self.begin_trial(key);
         let types: &[QueueType] = if self.dice.percent(90) { types } else { ALL };
         let mut declare: queue::Declare<'static> = self.durable(&queue, types);
-        set(&mut declare.arguments, key, self.value(values));
+        let value: Value<'static> = self.value_in_turn(values, turn);
+        set(&mut declare.arguments, key, value);
         self.send(declare.clone());
         self.use_queue(declare, self.plain_message(queue));
     }
 
-    fn try_consumer(&mut self, (key, values, types): Argument) {
+    fn try_consumer(&mut self, (key, values, types): Argument, turn: u64) {
         let queue: Name = self.begin_trial(key);
         let declare: queue::Declare<'static> = self.durable(&queue, types);
         let mut arguments = Table::default();
-        set(&mut arguments, key, self.value(values));
+        set(&mut arguments, key, self.value_in_turn(values, turn));
         self.send(declare);
-        self.push(
-            0,
-            Action::Publish(Box::new(self.plain_message(queue.clone()))),
-        );
+        self.publish(0, self.plain_message(queue.clone()));
         self.send(method!(basic::Qos { prefetch_count: 1 }));
         let consumer_tag: Name = short("c");
         self.send(method!(basic::Consume {
@@ -223,11 +212,8 @@ impl Generator<'_> {
 
     fn try_name(&mut self) {
         let name: Name = self.odd_name(&format!("n{}", self.sequence.steps.len()));
-        self.begin_trial(if name.len() > 100 {
-            "long-name"
-        } else {
-            "name"
-        });
+        let is_long = name.len() > 100;
+        self.begin_trial(if is_long { "long-name" } else { "name" });
         let declare: queue::Declare<'static> = self.durable(&name, &[Classic]);
         match self.dice.below(6) {
             0 | 1 => self.send(queue::Declare {
@@ -247,14 +233,8 @@ impl Generator<'_> {
     }
 
     fn try_property(&mut self) {
-        let subject: &str = self.dice.pick(&[
-            "expiration",
-            "expiration",
-            "delivery-mode",
-            "user-id",
-            "CC",
-            "BCC",
-        ]);
+        let others = ["delivery-mode", "user-id", "CC", "BCC"];
+        let subject: &str = self.dice.maybe(65, &others).unwrap_or("expiration");
         let queue: Name = self.begin_trial(subject);
         let declare: queue::Declare<'static> = self.durable(&queue, BOTH);
         self.send(declare.clone());
@@ -274,18 +254,13 @@ impl Generator<'_> {
     }
 
     fn try_exchange(&mut self) {
-        let subject: &str = self
-            .dice
-            .pick(&["exchange-type", "alternate-exchange", "x-match"]);
+        let subjects = ["exchange-type", "alternate-exchange", "x-match"];
+        let subject: &str = self.dice.pick(&subjects);
         let exchange: Name = self.begin_trial(subject);
         let (mut kind, mut arguments) = ("headers", Table::default());
         match subject {
             "exchange-type" => kind = self.dice.pick(&["", "Direct", "x-unknown", "é"]),
-            "x-match" => set(
-                &mut arguments,
-                subject,
-                self.value(Texts(&["", "ALL", "any"])),
-            ),
+            "x-match" => set(&mut arguments, subject, self.value(MATCHES)),
             _ => set(&mut arguments, subject, self.value(Own)),
         }
         self.send(method!(exchange::Declare {

@@ -26,16 +26,9 @@ impl Generator<'_> {
         }
         for index in 0..self.plans.len() {
             let exchange: Name = self.names.own(&format!("dead{index}"));
-            if self.plans[index]
-                .dead_letters
-                .as_ref()
-                .is_some_and(|(to, _)| *to == exchange)
-            {
-                let kind: Name = short(if self.style.copies {
-                    "direct"
-                } else {
-                    "fanout"
-                });
+            if matches!(&self.plans[index].dead_letters, Some((to, _)) if *to == exchange) {
+                let heeds_keys: bool = self.style.copies;
+                let kind: Name = short(if heeds_keys { "direct" } else { "fanout" });
                 self.send(method!(exchange::Declare { exchange, kind }));
             }
         }

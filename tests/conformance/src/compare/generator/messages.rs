@@ -34,6 +34,10 @@ impl Style {
 }
 
 impl Generator<'_> {
+    pub(super) fn publish(&mut self, chance: usize, message: Message) {
+        self.push(chance, Action::Publish(Box::new(message)));
+    }
+
     pub(super) fn publish_some(&mut self) {
         for _ in 0..=self.dice.below(3) {
             let mut message: Message = self.message();
@@ -52,7 +56,7 @@ impl Generator<'_> {
                     .body
                     .extend(self.dice.pick(&["", "", "", "......"]).bytes()),
             }
-            self.push(80, Action::Publish(Box::new(message)));
+            self.publish(80, message);
         }
     }
 
@@ -62,7 +66,7 @@ impl Generator<'_> {
         for exchange in self.exchanges.clone() {
             let mut message: Message = self.plain_message(key.clone());
             message.publish.exchange = exchange.exchange;
-            self.push(0, Action::Publish(Box::new(message)));
+            self.publish(0, message);
         }
     }
 
@@ -73,7 +77,7 @@ impl Generator<'_> {
             if self.declaration().arguments.get_i64("x-max-length-bytes") == Some(ROOMY.into()) {
                 message.body.resize(tenths * ROOMY as usize / 10, b'.');
             }
-            self.push(100, Action::Publish(Box::new(message)));
+            self.publish(100, message);
         }
     }
 
@@ -119,11 +123,8 @@ impl Generator<'_> {
 
     /// A key, or the name of a queue. A copy must not race with a dead letter of the same message.
     fn copy_address(&mut self) -> Name {
-        let has_dead_letters = self
-            .sequence
-            .queues
-            .iter()
-            .any(|queue| queue.source.is_some());
+        let mut queues = self.sequence.queues.iter();
+        let has_dead_letters = queues.any(|queue| queue.source.is_some());
         match has_dead_letters || self.dice.percent(50) {
             true => self.copy_key(),
             false => self.dice.pick(&self.sequence.queues).name,
@@ -138,14 +139,8 @@ impl Generator<'_> {
         self.dice.set(&mut headers, "x-own", chance / 2, &["text"]);
         for key in ["CC", "BCC"] {
             if self.style.copies && self.dice.percent(45) {
-                let keys: Vec<Name> = (0..=self.dice.below(2))
-                    .map(|_| self.copy_address())
-                    .collect();
-                set(
-                    &mut headers,
-                    key,
-                    keys.iter().map(String::from).collect::<Array<'_>>(),
-                );
+                let keys = (0..=self.dice.below(2)).map(|_| String::from(&self.copy_address()));
+                set(&mut headers, key, keys.collect::<Array<'_>>());
             }
         }
         if self.style.is_rich {

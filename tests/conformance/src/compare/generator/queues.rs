@@ -105,18 +105,11 @@ impl Generator<'_> {
             add_features(&mut self.dice, queue_type, &mut arguments);
         }
         if let Some((exchange, key)) = dead_letters.filter(|_| queue_type != Stream) {
-            add_cause_of_death(&mut self.dice, queue_type, &mut arguments);
-            set(
-                &mut arguments,
-                "x-dead-letter-exchange",
-                String::from(&exchange),
-            );
+            let table: &mut Table<'static> = &mut arguments;
+            add_cause_of_death(&mut self.dice, queue_type, table);
+            set(table, "x-dead-letter-exchange", String::from(&exchange));
             if let Some(key) = key {
-                set(
-                    &mut arguments,
-                    "x-dead-letter-routing-key",
-                    String::from(&key),
-                );
+                set(table, "x-dead-letter-routing-key", String::from(&key));
             }
         }
         if self.theme == Theme::Routing && queue_type != Stream && self.dice.percent(25) {
@@ -147,29 +140,19 @@ impl Generator<'_> {
         if QueueType::of(declare) != QueueType::Quorum || self.dice.percent(70) {
             return;
         }
-        let strategy: &str = self
-            .dice
-            .pick(&["at-most-once", "at-least-once", "at-least-once"]);
-        set(&mut declare.arguments, "x-dead-letter-strategy", strategy);
-        if strategy == "at-most-once" {
-            return;
+        let table: &mut Table<'static> = &mut declare.arguments;
+        if self.dice.percent(33) {
+            return set(table, "x-dead-letter-strategy", "at-most-once");
         }
-        self.dice.set(
-            &mut declare.arguments,
-            "x-overflow",
-            80,
-            &["reject-publish"],
-        );
+        set(table, "x-dead-letter-strategy", "at-least-once");
+        self.dice.set(table, "x-overflow", 80, &["reject-publish"]);
         for target in self.targets_of(source) {
             self.plans[target].stays = true;
         }
         for Plan { declare, .. } in self.plans.iter_mut().filter(|plan| plan.stays) {
             (declare.exclusive, declare.auto_delete) = (false, false);
-            if declare
-                .arguments
-                .get_str("x-overflow")
-                .is_some_and(|how| how != "drop-head")
-            {
+            let overflow: Option<&str> = declare.arguments.get_str("x-overflow");
+            if overflow.is_some_and(|how| how != "drop-head") {
                 declare.arguments.remove("x-max-length");
                 declare.arguments.remove("x-max-length-bytes");
             }
@@ -196,18 +179,9 @@ fn add_features(dice: &mut Dice, queue_type: QueueType, table: &mut Table<'stati
     dice.set(table, "x-overflow", 45, &overflows);
     dice.set(table, "x-message-ttl", 12, &[0, HOUR, HOUR]);
     dice.set(table, "x-expires", 5, &[HOUR]);
-    dice.set(
-        table,
-        "x-single-active-consumer",
-        20,
-        &[true, true, true, false],
-    );
-    dice.set(
-        table,
-        "x-queue-leader-locator",
-        3,
-        &["balanced", "client-local"],
-    );
+    dice.set(table, "x-single-active-consumer", 20, &[true, true, false]);
+    let locators = ["balanced", "client-local"];
+    dice.set(table, "x-queue-leader-locator", 3, &locators);
     if queue_type == QueueType::Classic {
         dice.set(table, "x-max-priority", 40, &[0, 1, 5, 5, 10]);
         dice.set(table, "x-queue-version", 5, &[2]);
@@ -217,12 +191,8 @@ fn add_features(dice: &mut Dice, queue_type: QueueType, table: &mut Table<'stati
     dice.set(table, "x-quorum-initial-group-size", 5, &[1, 3]);
     dice.set(table, "x-consumer-timeout", 5, &[HOUR]);
     if dice.percent(12) {
-        dice.set(
-            table,
-            "x-delayed-retry-type",
-            90,
-            &["all", "failed", "returned", "disabled"],
-        );
+        let retries = ["all", "failed", "returned", "disabled"];
+        dice.set(table, "x-delayed-retry-type", 90, &retries);
         dice.set(table, "x-delayed-retry-min", 90, &[HOUR]);
         dice.set(table, "x-delayed-retry-max", 50, &[2 * HOUR]);
     }

@@ -74,16 +74,9 @@ impl Player<'_> {
                 (!self.declared.contains_key(&queue))
                     .then(|| Move::new(holder, method!(channel::Close {})))
             }
-            Method::BasicConsume(consume)
-                if channel?
-                    .consumers
-                    .contains_key(&String::from(&consume.consumer_tag)) =>
-            {
-                let consumer_tag = consume.consumer_tag.clone();
-                Some(Move::new(
-                    next.client,
-                    method!(basic::Cancel { consumer_tag }),
-                ))
+            Method::BasicConsume(basic::Consume { consumer_tag, .. }) => {
+                let is_taken = channel?.consumers.contains_key(&String::from(consumer_tag));
+                is_taken.then(|| Move::cancel(next.client, consumer_tag.clone()))
             }
             // The parts of a commit overtake each other, unless they are of one sort.
             method => {
