@@ -10,6 +10,7 @@
 //! The suite for clients is the command `client` of [`cli`], the fuzzer is its command `fuzz`, and
 //! `compare` plays the same sequences on two brokers.
 
+mod addresses;
 mod basics;
 mod catalog;
 pub mod check;

@@ -1,7 +1,6 @@
 //! A connection to the broker, with or without TLS.
 
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -22,8 +21,7 @@ pub(crate) enum Stream {
 
 impl Stream {
     /// The caller bounds the time.
-    pub(crate) async fn connect(address: SocketAddr, tls: Option<&Tls>) -> io::Result<Self> {
-        let socket: TcpStream = TcpStream::connect(address).await?;
+    pub(crate) async fn over(socket: TcpStream, tls: Option<&Tls>) -> io::Result<Self> {
         // Without it the kernel would put the pieces of a message together again.
         socket.set_nodelay(true)?;
         Ok(match tls {

@@ -8,6 +8,7 @@ use amqp_codec::ShortStr;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use url::{Host, Position, Url};
 
+use crate::addresses::Addresses;
 use crate::connection::Login;
 use crate::stream::Stream;
 use crate::tls::{Tls, TlsError};
@@ -15,7 +16,7 @@ use crate::tls::{Tls, TlsError};
 /// Where the broker is, and who asks it.
 #[derive(Clone)]
 pub struct Target {
-    address: SocketAddr,
+    pub(crate) addresses: Arc<Addresses>,
     tls: Option<Arc<Tls>>,
     /// As it was given: host and port.
     pub(crate) shown: String,
@@ -135,13 +136,12 @@ impl Target {
             host: quote(&host),
             error,
         };
-        let address = (host.as_str(), port)
+        let found = (host.as_str(), port)
             .to_socket_addrs()
-            .map_err(|error| no_address(error.to_string()))?
-            .next()
-            .ok_or_else(|| no_address("none".to_owned()))?;
+            .map_err(|error| no_address(error.to_string()))?;
+        let addresses = Addresses::new(found).ok_or_else(|| no_address("none".to_owned()))?;
         Ok(Self {
-            address,
+            addresses: Arc::new(addresses),
             tls: None,
             shown: format!("{host}:{port}"),
             user,
@@ -150,9 +150,10 @@ impl Target {
         })
     }
 
-    /// The address.
+    /// The address. If the host has several, this is the first of them until one has accepted a
+    /// connection. From then on it is that one, for all clones of this target.
     pub fn address(&self) -> SocketAddr {
-        self.address
+        self.addresses.candidates()[0]
     }
 
     pub(crate) fn has_tls(&self) -> bool {
@@ -161,7 +162,7 @@ impl Target {
 
     /// A connection on which nothing of AMQP has been said. The caller bounds the time.
     pub(crate) async fn connect(&self) -> io::Result<Stream> {
-        Stream::connect(self.address, self.tls.as_deref()).await
+        Stream::over(self.addresses.connect().await?, self.tls.as_deref()).await
     }
 
     /// The URL without the password.
@@ -213,7 +214,7 @@ mod tests {
     fn parsed(url: &str) -> (String, String, String, String) {
         let target = Target::parse(url).expect("a URL");
         (
-            target.address.to_string(),
+            target.address().to_string(),
             target.user,
             target.password,
             target.vhost.to_string(),

@@ -65,7 +65,11 @@ impl Wire {
                 return failed(NO_CONNECTION, error.to_string());
             }
             Ok(Err(error)) => return failed(REFUSED, error.to_string()),
-            Err(_) => return failed(NO_CONNECTION, format!("within {patience:?}")),
+            Err(_) => {
+                let detail: String =
+                    format!("no answer from {} within {patience:?}", target.addresses);
+                return failed(NO_CONNECTION, detail);
+            }
         };
         record.accepted();
         let mut framed = Framed::new(stream, Limits::UNLIMITED);

@@ -166,7 +166,7 @@ async fn no_broker() {
     let (status, text) = program(&["--url", "amqp://127.0.0.1:1"]).await;
     assert_eq!(status, 3, "{text}");
     assert!(
-        text.contains("guest@127.0.0.1:1 / cannot be checked: no connection"),
+        text.contains("guest@127.0.0.1:1 / cannot be checked: no connection: 127.0.0.1:1: "),
         "{text}"
     );
 }
