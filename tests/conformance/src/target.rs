@@ -11,7 +11,7 @@ use url::{Host, Position, Url};
 use crate::addresses::Addresses;
 use crate::connection::Login;
 use crate::stream::Stream;
-use crate::tls::{Tls, TlsError};
+use crate::tls::{self, Tls, TlsError};
 
 /// Where the broker is, and who asks it.
 #[derive(Clone)]
@@ -31,8 +31,11 @@ pub enum TargetError {
     /// No URL.
     #[error("not a URL: {0}")]
     Url(#[from] url::ParseError),
-    /// The parameters of an `amqps` URL are wrong, or the files that they name.
-    #[error("the TLS parameters of the URL, or the files that they name, cannot be used")]
+    /// The parameters of an `amqps` URL are wrong, or the files that they name; or an `amqp` URL has
+    /// such parameters.
+    #[error(
+        "the TLS parameters of the URL cannot be used: they need amqps://, valid values and readable files"
+    )]
     Tls,
     /// Some other scheme.
     #[error("the scheme is {0}, not amqp or amqps")]
@@ -84,9 +87,13 @@ impl Target {
     pub(crate) fn parse_with(url: &str, password: Option<String>) -> Result<Self, Unusable> {
         let url = Url::parse(url).map_err(TargetError::Url)?;
         let mut target: Self = Self::without_tls(&url, password)?;
+        let query: &str = url.query().unwrap_or_default();
         if url.scheme() == "amqps" {
             let (host, _) = target.shown.rsplit_once(':').unwrap_or_default();
-            target.tls = Some(Arc::new(Tls::new(host, url.query().unwrap_or_default())?));
+            target.tls = Some(Arc::new(Tls::new(host, query)?));
+        } else if tls::is_asked_for(query) {
+            // Otherwise the password would go out in the clear, against the user's wish.
+            return Err(TlsError::NeedsAmqps.into());
         }
         Ok(target)
     }

@@ -28,6 +28,8 @@ const FILE_MAX_MIB: u64 = 4;
 /// into any of them.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TlsError {
+    #[error("the URL has a parameter for TLS, but amqp:// has no TLS: begin the URL with amqps://")]
+    NeedsAmqps,
     #[error(
         "the URL has a parameter that is not known here; amqps takes cacertfile, certfile, keyfile, \
          verify and server_name_indication"
@@ -86,6 +88,28 @@ impl Tls {
             .await
             .map_err(|error| io::Error::new(error.kind(), format!("TLS: {error}{}", hint(&error))))
     }
+}
+
+/// Whether a query has a setting of TLS, in our spelling or in that of another client.
+pub(crate) fn is_asked_for(query: &str) -> bool {
+    #[rustfmt::skip]
+    const STEMS: [&str; 11] = [
+        "tls", "ssl", "cert", "verify", "keyfile", "cafile", "ca_file", "capath", "cadata",
+        "server_name", "hostname_check",
+    ];
+    let query: String = percent_decode_str(query).decode_utf8_lossy().to_lowercase();
+    query.split(['&', ';', '?']).any(
+        |pair| match pair.split_once('=').unwrap_or((pair, "true")) {
+            ("cacertfile" | "certfile" | "keyfile" | "verify" | "server_name_indication", _) => {
+                true
+            }
+            (_, "" | "false" | "0" | "no" | "off" | "none" | "disable") => false,
+            ("protocol" | "scheme" | "transport", value) => ["amqps", "ssl", "tls"]
+                .iter()
+                .any(|name| value.contains(name)),
+            (name, _) => STEMS.iter().any(|stem| name.contains(stem)),
+        },
+    )
 }
 
 /// What helps against a failed handshake.

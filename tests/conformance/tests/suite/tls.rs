@@ -178,3 +178,31 @@ async fn a_dropped_connection_ends_tls_and_a_reset_is_skipped() {
     assert_eq!(found.failures().count(), 0);
     assert!(report::junit(&found).expect("XML").contains("<skipped"));
 }
+
+#[tokio::test]
+async fn a_parameter_for_tls_needs_amqps() {
+    let broker = Broker::start().await.expect("a free port");
+    let url = |query: &str| format!("amqp://{}?{query}", broker.address());
+    let (right, wrong) = (broker.url(), url("cacertfile=ca.pem"));
+    for arguments in [
+        &["--url", &wrong, "--filter=basic.get/empty"][..],
+        &["fuzz", &wrong, "--conversations=1"],
+        &["compare", &wrong, "--sequences=1"],
+        &["compare", &right, "--with", &wrong, "--sequences=1"],
+    ] {
+        let (status, said) = program(arguments).await;
+        assert!(status == 2 && said.contains("with amqps://"), "{said}");
+    }
+    for query in [
+        "heartbeat=5;keyfile=k",
+        "verify=none",
+        "SSL=true",
+        "transport=tls",
+    ] {
+        let error = Target::parse(&url(query)).expect_err(query);
+        assert!(error.to_string().contains("amqps://"), "{error}");
+    }
+    for query in ["heartbeat=5&name=tls-test", "ssl=false", "transport=tcp"] {
+        Target::parse(&url(query)).expect(query);
+    }
+}
