@@ -22,7 +22,7 @@ use crate::checks;
 use crate::control::Control;
 use crate::escape;
 use crate::input;
-use crate::preflight::preflight;
+use crate::preflight::{Unfit, preflight};
 use crate::report::{self, CheckResult, Report};
 use crate::runner::{self, BROKER_GONE, Options, UNDER_WAY};
 use crate::target::{Target, TargetError, Unusable};
@@ -337,8 +337,8 @@ fn target(url: &str) -> Result<Target, Complaint> {
 }
 
 /// The variable has the password, if the URL has none.
-fn target_with(url: &str, variable: &str) -> Result<Target, Complaint> {
-    Target::parse_with(url, std::env::var(variable).ok()).map_err(|error| match error {
+fn target_with(url: &str, variable: &'static str) -> Result<Target, Complaint> {
+    Target::parse_with(url, Some(variable)).map_err(|error| match error {
         Unusable::Target(TargetError::Host { .. }) => Complaint::unfit(error),
         error => Complaint::usage(error),
     })
@@ -346,10 +346,18 @@ fn target_with(url: &str, variable: &str) -> Result<Target, Complaint> {
 
 /// The name of the broker, if there is one that can be checked.
 async fn broker_at(target: &Target, timeout_factor: f64) -> Result<String, Complaint> {
-    preflight(target, timeout_factor)
-        .await
-        .map(|broker| broker.name)
-        .map_err(|unfit| Complaint::unfit(format_args!("{target} cannot be checked: {unfit}")))
+    let unfit: Unfit = match preflight(target, timeout_factor).await {
+        Ok(broker) => return Ok(broker.name),
+        Err(unfit) => unfit,
+    };
+    let mut text: String = format!("{target} cannot be checked: {unfit}");
+    if let Some(origin) = target
+        .password_origin()
+        .filter(|_| unfit.may_be_the_password())
+    {
+        text.push_str(&format!("; {origin}"));
+    }
+    Err(Complaint::unfit(text))
 }
 
 fn status(report: &Report) -> ExitCode {

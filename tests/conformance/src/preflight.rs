@@ -90,6 +90,19 @@ pub enum Unfit {
     },
 }
 
+impl Unfit {
+    /// Some brokers answer a wrong password only by ending the connection.
+    pub(crate) fn may_be_the_password(&self) -> bool {
+        matches!(
+            self,
+            Self::Credentials { .. } | Self::Stuck { step: LOGIN, .. }
+        )
+    }
+}
+
+/// The step that sends the password.
+const LOGIN: &str = "the login";
+
 /// How long each answer may take.
 const PATIENCE: Duration = Duration::from_secs(5);
 
@@ -276,7 +289,7 @@ async fn log_in(
 ) -> Result<(), Unfit> {
     let login = context.login();
     let credentials = |failure| {
-        refused(failure, "the login", |found| Unfit::Credentials {
+        refused(failure, LOGIN, |found| Unfit::Credentials {
             user: target.user.clone(),
             found,
         })

@@ -1,8 +1,8 @@
 //! Where the broker is, and who asks it.
 
-use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::sync::Arc;
+use std::{env, io};
 
 use amqp_codec::ShortStr;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
@@ -22,6 +22,8 @@ pub struct Target {
     pub(crate) shown: String,
     pub(crate) user: String,
     pub(crate) password: String,
+    /// The environment variable that was asked for the password, because the URL has none.
+    password_variable: Option<&'static str>,
     pub(crate) vhost: ShortStr<'static>,
 }
 
@@ -83,10 +85,10 @@ impl Target {
         })
     }
 
-    /// As [`parse`](Self::parse), with the password for a URL that has none.
-    pub(crate) fn parse_with(url: &str, password: Option<String>) -> Result<Self, Unusable> {
+    /// As [`parse`](Self::parse), with the environment variable that has the password if the URL has none.
+    pub(crate) fn parse_with(url: &str, variable: Option<&'static str>) -> Result<Self, Unusable> {
         let url = Url::parse(url).map_err(TargetError::Url)?;
-        let mut target: Self = Self::without_tls(&url, password)?;
+        let mut target: Self = Self::without_tls(&url, variable)?;
         let query: &str = url.query().unwrap_or_default();
         if url.scheme() == "amqps" {
             let (host, _) = target.shown.rsplit_once(':').unwrap_or_default();
@@ -98,7 +100,7 @@ impl Target {
         Ok(target)
     }
 
-    fn without_tls(url: &Url, password: Option<String>) -> Result<Self, TargetError> {
+    fn without_tls(url: &Url, variable: Option<&'static str>) -> Result<Self, TargetError> {
         let default_port: u16 = match url.scheme() {
             "amqp" => 5672,
             "amqps" => 5671,
@@ -119,7 +121,9 @@ impl Target {
             user => decode(user, "user")?,
         };
         let password = match url.password() {
-            None => password.unwrap_or_else(|| "guest".to_owned()),
+            None => variable
+                .and_then(|name| env::var(name).ok())
+                .unwrap_or_else(|| "guest".to_owned()),
             Some(password) => decode(password, "password")?,
         };
         let vhost = match url.path().strip_prefix('/') {
@@ -153,6 +157,7 @@ impl Target {
             shown: format!("{host}:{port}"),
             user,
             password,
+            password_variable: variable.filter(|_| url.password().is_none()),
             vhost,
         })
     }
@@ -193,6 +198,20 @@ impl Target {
 
     pub(crate) fn has_default_password(&self) -> bool {
         self.password == "guest"
+    }
+
+    /// Where the password is from, if not from the URL.
+    pub(crate) fn password_origin(&self) -> Option<String> {
+        let name: &str = self.password_variable?;
+        let state: &str = match env::var(name).as_deref() {
+            Ok("") => "is empty",
+            Ok(_) => return Some(format!("the password is that in the variable {name}")),
+            Err(env::VarError::NotPresent) => "is not set, so `guest` was tried",
+            Err(env::VarError::NotUnicode(_)) => "is not UTF-8, so `guest` was tried",
+        };
+        Some(format!(
+            "the URL has no password, and the variable {name} {state}"
+        ))
     }
 
     /// What a well-behaved client says in the handshake.

@@ -172,6 +172,47 @@ async fn no_broker() {
 }
 
 #[tokio::test]
+async fn a_refused_login_names_the_variable_of_its_password() {
+    const FIRST: &str = "AMQP_CONFORMANCE_PASSWORD";
+    const WITH: &str = "AMQP_CONFORMANCE_WITH_PASSWORD";
+    let broker = Broker::shared(Version::V4_0).await;
+    let (right, bare) = (broker.uri(), format!("amqp://nobody@{}", broker.address()));
+    let whole = bare.replace('@', ":xyzzy@");
+    let with = ["compare", &right, "--with", &bare];
+    let refused = async |arguments: &[&str], value: Option<&str>| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_amqp-conformance"));
+        command.args(arguments).env_remove(FIRST).env_remove(WITH);
+        let output = command
+            .envs(value.map(|value| (FIRST, value)))
+            .output()
+            .await;
+        let output = output.expect("the program runs");
+        let said = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(
+            output.status.code() == Some(3) && !said.contains("xyzzy"),
+            "{said}"
+        );
+        said
+    };
+    let (suite, fuzz, own) = (["--url", &bare], ["fuzz", &bare], ["--url", &whole]);
+    let (unset, empty, wrong, with, own) = tokio::join!(
+        refused(&suite, None),
+        refused(&fuzz, Some("")),
+        refused(&suite, Some("xyzzy")),
+        refused(&with, Some("xyzzy")),
+        refused(&own, None),
+    );
+    assert!(unset.contains(&format!("{FIRST} is not set")), "{unset}");
+    assert!(empty.contains(&format!("{FIRST} is empty")), "{empty}");
+    assert!(
+        wrong.contains(&format!("is that in the variable {FIRST}")),
+        "{wrong}"
+    );
+    assert!(with.contains(&format!("{WITH} is not set")), "{with}");
+    assert!(!own.contains("variable"), "{own}");
+}
+
+#[tokio::test]
 async fn no_host() {
     let (status, text) = program(&["--url", "amqp://no-such-host.invalid"]).await;
     assert_eq!(status, 3, "{text}");
