@@ -12,7 +12,7 @@ use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
-use tokio_rustls::rustls::crypto::{self, WebPkiSupportedAlgorithms, ring};
+use tokio_rustls::rustls::crypto::{WebPkiSupportedAlgorithms, ring};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::{
@@ -113,16 +113,41 @@ pub(crate) fn is_asked_for(query: &str) -> bool {
 }
 
 /// What helps against a failed handshake.
-fn hint(error: &io::Error) -> &'static str {
+fn hint(error: &io::Error) -> String {
     match error.get_ref().and_then(|cause| cause.downcast_ref()) {
-        Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
-            "; cacertfile names a private authority"
+        Some(rustls::Error::InvalidCertificate(error)) => format!(
+            "{}; verify=verify_none accepts any certificate, but then whoever answers gets the password",
+            certificate_hint(error)
+        ),
+        Some(rustls::Error::InvalidMessage(_)) => "; the port with TLS is usually 5671".to_owned(),
+        Some(rustls::Error::AlertReceived(_)) => MAY_WANT_CERTIFICATE.to_owned(),
+        _ => String::new(),
+    }
+}
+
+/// What helps without giving up the verification.
+fn certificate_hint(error: &CertificateError) -> &'static str {
+    // rustls does not export the type of these errors.
+    let is =
+        |name: &str| matches!(error, CertificateError::Other(other) if other.to_string() == name);
+    match error {
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+            "; cacertfile names a private authority, or the certificate itself if it is self-signed"
         }
-        Some(rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext {
-            ..
-        })) => "; server_name_indication gives the name to expect",
-        Some(rustls::Error::InvalidMessage(_)) => "; the port with TLS is usually 5671",
-        Some(rustls::Error::AlertReceived(_)) => MAY_WANT_CERTIFICATE,
+        CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
+            "; the broker needs a certificate with its name in subjectAltName, because the common \
+             name does not count"
+        }
+        CertificateError::NotValidForNameContext { .. } => {
+            "; server_name_indication gives the name to expect"
+        }
+        _ if is("CaUsedAsEndEntity") => {
+            "; the certificate is marked as an authority, as `openssl req -x509` does by default: \
+             the broker needs one with basicConstraints=CA:FALSE and its name in subjectAltName"
+        }
+        _ if is("UnsupportedCertVersion") => {
+            "; the broker needs a certificate of X.509 version 3, with its name in subjectAltName"
+        }
         _ => "",
     }
 }
@@ -256,7 +281,8 @@ fn unusable(name: &'static str, error: impl fmt::Display) -> TlsError {
     }
 }
 
-/// For `verify=verify_none`. The broker must still have the key of the certificate that it shows.
+/// For `verify=verify_none`. The signatures of the handshake are not checked either: anybody can
+/// make a certificate and sign with it, and rustls cannot read the key in one of X.509 version 1.
 #[derive(Debug)]
 struct AnyCertificate(WebPkiSupportedAlgorithms);
 
@@ -274,20 +300,20 @@ impl ServerCertVerifier for AnyCertificate {
 
     fn verify_tls12_signature(
         &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
+        _message: &[u8],
+        _certificate: &CertificateDer<'_>,
+        _signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        crypto::verify_tls12_signature(message, certificate, signature, &self.0)
+        Ok(HandshakeSignatureValid::assertion())
     }
 
     fn verify_tls13_signature(
         &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
+        _message: &[u8],
+        _certificate: &CertificateDer<'_>,
+        _signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        crypto::verify_tls13_signature(message, certificate, signature, &self.0)
+        Ok(HandshakeSignatureValid::assertion())
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -16,6 +16,7 @@ use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 
 use crate::program::program;
@@ -32,9 +33,12 @@ struct Secured {
 
 impl Secured {
     async fn start() -> Self {
-        let broker = Broker::start().await.expect("a free port");
         let certificates = Certificates::generate();
-        let acceptor = acceptor(&certificates);
+        Self::behind(acceptor(&certificates), certificates).await
+    }
+
+    async fn behind(acceptor: TlsAcceptor, certificates: Certificates) -> Self {
+        let broker = Broker::start().await.expect("a free port");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let url = format!("amqps://{}", listener.local_addr().expect("it is bound"));
         let truncated = Arc::new(AtomicUsize::new(0));
@@ -97,6 +101,57 @@ fn acceptor(certificates: &Certificates) -> TlsAcceptor {
         .with_single_cert(vec![certificate(&files.certificate)], key)
         .expect("the key fits");
     TlsAcceptor::from(Arc::new(config))
+}
+
+const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/secure/samples");
+
+/// Shows this certificate, whatever rustls thinks of it.
+fn showing(sample: &str) -> TlsAcceptor {
+    let certificate = CertificateDer::from_pem_file(format!("{SAMPLES}/{sample}"));
+    let key = PrivateKeyDer::from_pem_file(format!("{SAMPLES}/p256.key")).expect("a key");
+    let key = ring::sign::any_supported_type(&key).expect("ring has P-256");
+    let certified = CertifiedKey::new(vec![certificate.expect("a certificate")], key);
+    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .expect("ring has them")
+        .with_no_client_auth()
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
+    TlsAcceptor::from(Arc::new(config))
+}
+
+#[tokio::test]
+async fn a_refused_certificate_gets_a_hint_that_helps() {
+    for (sample, is_named, hint) in [
+        (
+            "self-signed.pem",
+            false,
+            "the certificate itself if it is self-signed",
+        ),
+        ("own-ca.pem", true, "one with basicConstraints=CA:FALSE"),
+        (
+            "common-name-only.pem",
+            true,
+            "the common name does not count",
+        ),
+        ("v1.pem", true, "a certificate of X.509 version 3"),
+    ] {
+        let secured = Secured::behind(showing(sample), Certificates::generate()).await;
+        let run = async |query: &str| {
+            program(&["--url", &secured.url(query), "--filter=basic.get/empty"]).await
+        };
+        let itself = format!("cacertfile={SAMPLES}/{sample}&server_name_indication=localhost");
+        let (status, said) = run(if is_named { &itself } else { "CA" }).await;
+        assert!(status == 3 && said.contains(hint), "{sample}: {said}");
+        assert!(said.contains("verify=verify_none"), "{sample}: {said}");
+        assert!(!said.contains("server_name_indication"), "{sample}: {said}");
+        let (status, said) = run(if is_named {
+            "verify=verify_none"
+        } else {
+            &itself
+        })
+        .await;
+        assert_eq!(status, 0, "{sample}: {said}");
+    }
 }
 
 #[tokio::test]
