@@ -394,7 +394,7 @@ async fn run(
     });
     let (found, unannounced) = tokio::select! {
         found = run => found,
-        error = interrupt(&options.interrupted) => return Err(error),
+        error = interrupt(&options.interrupted, std::slice::from_ref(target)) => return Err(error),
         never = progress.tick() => match never {},
     };
     let report = Report {

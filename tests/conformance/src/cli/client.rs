@@ -55,7 +55,7 @@ pub(super) async fn check(
     };
     let report = tokio::select! {
         report = report(&run, &checks, common) => report?,
-        error = interrupt(&interrupted) => return Err(error),
+        error = interrupt(&interrupted, &[]) => return Err(error),
     };
     // A disk may be full: that costs the file, not the report.
     let written = write_files(common, &report);

@@ -15,6 +15,7 @@ use crate::edition;
 use crate::escape;
 use crate::profile::Profile;
 use crate::report::{self, Report};
+use crate::target::Target;
 
 #[derive(Debug, Args)]
 pub(super) struct Common {
@@ -186,7 +187,7 @@ fn globs(globs: &[Glob], checks: &[Check]) -> Result<GlobSet, Complaint> {
 
 /// Begins no further check once the user asks for the end: those that run clean up after themselves. Whoever asks again
 /// does not want to wait for that.
-pub(super) async fn interrupt(interrupted: &Cell<bool>) -> Complaint {
+pub(super) async fn interrupt(interrupted: &Cell<bool>, targets: &[Target]) -> Complaint {
     let asked: io::Result<()> = tokio::select! {
         asked = asked_for_the_end() => asked,
         hung_up = hang_up() => hung_up,
@@ -203,14 +204,24 @@ pub(super) async fn interrupt(interrupted: &Cell<bool>) -> Complaint {
     );
     // One hang-up can bring two signals, from the shell and from the kernel, so it does not count here.
     match asked_for_the_end().await {
-        Ok(()) => Complaint::new(
-            1,
-            format_args!(
-                "interrupted twice: not everything was cleaned up; on a broker, names that begin with `{PREFIX}.` or `fuzz.` may be left"
-            ),
-        ),
+        Ok(()) => Complaint::new(1, left_behind(targets)),
         Err(_) => std::future::pending().await,
     }
+}
+
+/// What a run leaves behind that ends at once.
+fn left_behind(targets: &[Target]) -> String {
+    let mut text: String = format!(
+        "interrupted twice: not everything was cleaned up; on a broker, names that begin with `{PREFIX}.` or `fuzz.` may be left"
+    );
+    // There is no time to end TLS in order, and RabbitMQ can miss the end of TCP alone.
+    for target in targets.iter().filter(|target| target.has_tls()) {
+        text.push_str(&format!(
+            "; TLS connections of {} may stay open on {} until they are closed there, because they have no heartbeat",
+            target.user, target.shown
+        ));
+    }
+    text
 }
 
 /// Ctrl-C, or SIGTERM.

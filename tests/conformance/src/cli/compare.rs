@@ -186,7 +186,7 @@ pub(super) async fn run(
     let search = Search::new(&brokers, accepted, arguments.jobs, arguments.timeout_factor);
     let searched: Result<(), Complaint> = tokio::select! {
         searched = compare(arguments, &brokers, &search, &mut report, out) => searched,
-        complaint = interrupt(&search.stop) => Err(complaint),
+        complaint = interrupt(&search.stop, &targets) => Err(complaint),
         never = tick(&search) => match never {},
     };
     searched?;

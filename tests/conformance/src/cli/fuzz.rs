@@ -223,7 +223,7 @@ pub(super) async fn run(
     };
     let status: Result<ExitCode, Complaint> = tokio::select! {
         status = fuzzing => status,
-        complaint = interrupt(&fuzzer.interrupted) => Err(complaint),
+        complaint = interrupt(&fuzzer.interrupted, std::slice::from_ref(&target)) => Err(complaint),
     };
     if let Some(warning) = fuzzer.broker.warning() {
         say(out, &warning)?;

@@ -479,7 +479,10 @@ async fn the_second_signal_ends_at_once() {
     assert!(line.contains("once more to end at once"), "{line}");
     send("-TERM", &child).await;
     let line = next().await;
-    assert!(line.contains("interrupted twice"), "{line}");
+    assert!(
+        line.contains("interrupted twice") && !line.contains("TLS"),
+        "{line}"
+    );
     let output = end_of(child).await;
     assert_eq!(output.status.code(), Some(1));
     assert!(output.stdout.is_empty());

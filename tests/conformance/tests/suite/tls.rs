@@ -1,16 +1,21 @@
 //! Suite and fuzzer over TLS, against the broker in memory behind a server that wants a client certificate.
 
 use std::io::ErrorKind;
+use std::process::Stdio;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use amqp_broker::Broker;
+use amqp_codec::confirm;
 use amqp_conformance::runner::{self, Options};
 use amqp_conformance::{Source, Target, Verdict, check, report};
 use amqp_tests::rabbitmq::Certificates;
-use tokio::io::copy_bidirectional;
+use amqp_tests::wrong::{Fault, client, serve};
+use tokio::io::{AsyncBufReadExt as _, BufReader, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::process::Command;
+use tokio::sync::Notify;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
@@ -19,7 +24,7 @@ use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 
-use crate::program::program;
+use crate::program::{program, send};
 use crate::support::report_of;
 
 struct Secured {
@@ -34,15 +39,23 @@ struct Secured {
 impl Secured {
     async fn start() -> Self {
         let certificates = Certificates::generate();
-        Self::behind(acceptor(&certificates), certificates).await
+        Self::behind(acceptor(&certificates), certificates, None).await
     }
 
-    async fn behind(acceptor: TlsAcceptor, certificates: Certificates) -> Self {
+    async fn behind(
+        acceptor: TlsAcceptor,
+        certificates: Certificates,
+        fault: Option<Fault>,
+    ) -> Self {
         let broker = Broker::start().await.expect("a free port");
+        let address = match fault {
+            Some(fault) => serve(broker.address(), fault).await,
+            None => broker.address(),
+        };
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let url = format!("amqps://{}", listener.local_addr().expect("it is bound"));
         let truncated = Arc::new(AtomicUsize::new(0));
-        let (address, count) = (broker.address(), Arc::clone(&truncated));
+        let count = Arc::clone(&truncated);
         tokio::spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
                 let (acceptor, count) = (acceptor.clone(), Arc::clone(&count));
@@ -135,7 +148,7 @@ async fn a_refused_certificate_gets_a_hint_that_helps() {
         ),
         ("v1.pem", true, "a certificate of X.509 version 3"),
     ] {
-        let secured = Secured::behind(showing(sample), Certificates::generate()).await;
+        let secured = Secured::behind(showing(sample), Certificates::generate(), None).await;
         let run = async |query: &str| {
             program(&["--url", &secured.url(query), "--filter=basic.get/empty"]).await
         };
@@ -259,5 +272,45 @@ async fn a_parameter_for_tls_needs_amqps() {
     }
     for query in ["heartbeat=5&name=tls-test", "ssl=false", "transport=tcp"] {
         Target::parse(&url(query)).expect(query);
+    }
+}
+
+#[tokio::test]
+async fn after_a_second_signal_the_last_line_says_that_connections_may_stay() {
+    let plain = Broker::start().await.expect("a free port");
+    let with = format!("compare {} --with", plain.url());
+    for command in ["--filter=confirm.select/answered --url", "fuzz", &with] {
+        // The run waits for an answer, so the first signal cannot end it.
+        let waits = Arc::new(Notify::new());
+        let notify = Arc::clone(&waits);
+        let fault = client(move |_, _: confirm::Select, _| notify.notify_one());
+        let certificates = Certificates::generate();
+        let secured = Secured::behind(acceptor(&certificates), certificates, Some(fault)).await;
+        let mut child = Command::new(env!("CARGO_BIN_EXE_amqp-conformance"))
+            .args(command.split(' '))
+            .args([&secured.url("CA&CLIENT"), "--timeout-factor=20"])
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()
+            .expect("the program runs");
+        tokio::select! {
+            () = waits.notified() => send("-INT", &child).await,
+            status = child.wait() => panic!("{command}: {status:?}"),
+        }
+        let mut lines = BufReader::new(child.stderr.take().expect("it is piped")).lines();
+        let mut last = String::new();
+        while let Some(line) = lines.next_line().await.expect("text") {
+            if line.contains("once more to end at once") {
+                send("-INT", &child).await;
+            }
+            last = line;
+        }
+        let host = secured.url.trim_start_matches("amqps://");
+        assert!(
+            last.contains(&format!("may stay open on {host} ")),
+            "{command}: {last}"
+        );
+        assert_eq!(child.wait().await.expect("it ends").code(), Some(1));
     }
 }
