@@ -4,6 +4,7 @@ mod advice;
 mod client;
 mod common;
 mod compare;
+mod files;
 mod fuzz;
 mod progress;
 mod text;

@@ -1,21 +1,40 @@
 //! What a run with a broker and a run with a client have in common: options, files, and the way to interrupt them.
 
 use std::cell::Cell;
-use std::fs::OpenOptions;
 use std::io::{self, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use globset::{Glob, GlobSet, GlobSetBuilder};
 
+use super::files::ResultFiles;
 use super::{Complaint, Stored, write};
 use crate::check::{Check, Level};
 use crate::context::PREFIX;
 use crate::edition;
-use crate::escape;
 use crate::profile::Profile;
 use crate::report::{self, Report};
 use crate::target::Target;
+
+// The URL of a command that takes it with or without `--url`.
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+pub(super) struct BrokerUrl {
+    /// The broker. Without a password in the URL, it is that in the variable
+    /// AMQP_CONFORMANCE_PASSWORD, or guest. amqps takes the parameters cacertfile, certfile,
+    /// keyfile, verify and server_name_indication.
+    url: Option<String>,
+    /// The same as URL.
+    #[arg(long = "url", value_name = "URL")]
+    named_url: Option<String>,
+}
+
+impl BrokerUrl {
+    pub(super) fn as_str(&self) -> &str {
+        let given: Option<&str> = self.url.as_deref().or(self.named_url.as_deref());
+        given.expect("clap requires one of the two")
+    }
+}
 
 #[derive(Debug, Args)]
 pub(super) struct Common {
@@ -50,12 +69,8 @@ pub(super) struct Common {
     /// Multiplies every deadline, for a slow machine, or a broker that is far away.
     #[arg(long, value_name = "FACTOR", default_value_t = 1.0, value_parser = factor)]
     pub(super) timeout_factor: f64,
-    /// Writes the results as JSON.
-    #[arg(long, value_name = "FILE")]
-    pub(super) json: Option<PathBuf>,
-    /// Writes the results as JUnit's XML.
-    #[arg(long, value_name = "FILE")]
-    pub(super) junit: Option<PathBuf>,
+    #[command(flatten)]
+    files: ResultFiles,
     /// Writes all that was sent and received, a file for each check: DIRECTORY/group/name.txt. Of failures the end is
     /// shown anyway.
     #[arg(long, value_name = "DIRECTORY")]
@@ -89,9 +104,7 @@ pub(super) fn factor(text: &str) -> Result<f64, String> {
 
 /// Whether the files can be written is known before the run, not after it.
 pub(super) fn prepare_files(arguments: &Common, checks: &[Check]) -> Result<(), Complaint> {
-    for path in [&arguments.json, &arguments.junit].into_iter().flatten() {
-        prepare_file(path)?;
-    }
+    arguments.files.prepare()?;
     if let Some(directory) = &arguments.transcripts {
         for check in checks {
             let path = directory.join(check.group());
@@ -101,29 +114,12 @@ pub(super) fn prepare_files(arguments: &Common, checks: &[Check]) -> Result<(), 
     Ok(())
 }
 
-pub(super) fn prepare_file(path: &Path) -> Result<(), Complaint> {
-    // What an earlier run wrote stays until there is something new, and no empty file stays behind.
-    let is_new = !path.exists();
-    let opened = OpenOptions::new().append(true).create(true).open(path);
-    let opened = opened.and_then(|_| match is_new {
-        true => std::fs::remove_file(path),
-        false => Ok(()),
-    });
-    opened.map_err(|error| Complaint::file(path, error))
-}
-
 /// A file that cannot be written does not cost the others.
 pub(super) fn write_files(arguments: &Common, report: &Report) -> Result<(), Complaint> {
-    let json = arguments.json.as_deref().map(|path| {
-        let edition = Some(edition::LATEST);
-        let json =
-            serde_json::to_string_pretty(&Stored { report, edition }).map(|it| escape::json(&it));
-        write(path, json.map_err(|error| Complaint::file(path, error))?)
-    });
-    let junit = arguments.junit.as_deref().map(|path| {
-        let xml = report::junit(report);
-        write(path, xml.map_err(|error| Complaint::file(path, error))?)
-    });
+    let edition = Some(edition::LATEST);
+    let results: Result<(), Complaint> = arguments
+        .files
+        .write(&Stored { report, edition }, || report::junit(report));
     let transcripts = arguments.transcripts.as_deref().map(|directory| {
         report.results.iter().try_for_each(|result| {
             let chopped = if result.chopped { ".chopped" } else { "" };
@@ -134,7 +130,7 @@ pub(super) fn write_files(arguments: &Common, report: &Report) -> Result<(), Com
             write(&path, report::failure(result))
         })
     });
-    [json, junit, transcripts].into_iter().flatten().collect()
+    results.and(transcripts.unwrap_or(Ok(())))
 }
 
 /// The arguments, checked.

@@ -12,16 +12,17 @@ use amqp_broker::{DeprecatedFeature, Version};
 use clap::{Args, value_parser};
 use futures_util::{StreamExt as _, stream};
 
-use super::common::{factor, interrupt, jobs, prepare_file};
+use super::common::{BrokerUrl, factor, interrupt, jobs};
+use super::files::{ResultFiles, file};
 use super::progress::TICK;
-use super::{Complaint, broker_at, say, target, target_with, write};
+use super::{Complaint, broker_at, say, target, target_with};
 use crate::compare::features::{self, Features};
 use crate::compare::{Brokers, Case, Endpoint, Kind, Search};
 use crate::context::PREFIX;
 use crate::fuzz::Broker;
+use crate::input;
 use crate::report::text::cut;
 use crate::target::Target;
-use crate::{escape, input};
 use report::{Compared, LeftOut, Report};
 
 /// The environment variable with the password for a URL of `--with` that has none.
@@ -33,10 +34,8 @@ const ACCEPT_MAX_MIB: u64 = 1;
 
 #[derive(Debug, Args)]
 pub(super) struct CompareArguments {
-    /// The broker. Without a password in the URL, it is that in the variable
-    /// AMQP_CONFORMANCE_PASSWORD, or guest. amqps takes the parameters cacertfile, certfile,
-    /// keyfile, verify and server_name_indication.
-    url: String,
+    #[command(flatten)]
+    url: BrokerUrl,
     /// Compares with this live broker instead of the one in memory. Without a password in the URL,
     /// it is that in the variable AMQP_CONFORMANCE_WITH_PASSWORD, or guest.
     #[arg(long, value_name = "URL", conflicts_with = "like")]
@@ -59,7 +58,7 @@ pub(super) struct CompareArguments {
     #[arg(requires = "seed", conflicts_with_all = ["seconds", "sequences"])]
     steps: Option<Vec<usize>>,
     /// A file with kinds of differences that do not fail the run, one on a line. # begins a remark.
-    #[arg(long, value_name = "FILE", value_parser = file)]
+    #[arg(long, value_name = "FILE", value_parser = file())]
     accept: Vec<PathBuf>,
     #[arg(help = format!("Leaves out these features: {}", feature_names()))]
     #[arg(long, value_name = "FEATURE,...", value_delimiter = ',', value_parser = feature)]
@@ -76,20 +75,8 @@ pub(super) struct CompareArguments {
     /// Multiplies every wait, for a slow machine, or a broker that is far away.
     #[arg(long, value_name = "FACTOR", default_value_t = 1.0, value_parser = factor)]
     timeout_factor: f64,
-    /// Writes the results as JSON.
-    #[arg(long, value_name = "FILE", value_parser = file)]
-    json: Option<PathBuf>,
-    /// Writes the results as JUnit's XML.
-    #[arg(long, value_name = "FILE", value_parser = file)]
-    junit: Option<PathBuf>,
-}
-
-/// A complaint about a file has its name, and so would show the password of a URL.
-fn file(name: &str) -> Result<PathBuf, &'static str> {
-    match name.contains("://") {
-        true => Err("a file is expected, not a URL"),
-        false => Ok(name.into()),
-    }
+    #[command(flatten)]
+    files: ResultFiles,
 }
 
 fn feature_names() -> String {
@@ -151,16 +138,12 @@ pub(super) async fn run(
     for path in &arguments.accept {
         accepted.extend(read_accepted(path)?);
     }
-    let mut targets: Vec<Target> = vec![target(&arguments.url)?];
+    let mut targets: Vec<Target> = vec![target(arguments.url.as_str())?];
     if let Some(url) = &arguments.with {
         targets.push(target_with(url, WITH_PASSWORD)?);
     }
-    for path in [&arguments.json, &arguments.junit].into_iter().flatten() {
-        if arguments.accept.contains(path) || arguments.json == arguments.junit {
-            return Err(Complaint::file(path, "two options name this file"));
-        }
-        prepare_file(path)?;
-    }
+    arguments.files.ensure_distinct(&arguments.accept)?;
+    arguments.files.prepare()?;
     let mut compared: Vec<Compared> = Vec::new();
     for target in &targets {
         let name: String = cut(&broker_at(target, arguments.timeout_factor).await?, 60);
@@ -282,19 +265,10 @@ fn finish(
     };
     report.error = complaint.as_ref().map(|complaint| complaint.text.clone());
     report.add(arguments, targets, findings);
-    // A file that cannot be written does not cost the other, or the text.
-    let json = arguments.json.as_deref().map(|path| {
-        let json: String =
-            serde_json::to_string_pretty(&report).map_err(|error| Complaint::file(path, error))?;
-        write(path, escape::json(&json))
-    });
-    let junit = arguments.junit.as_deref().map(|path| {
-        let xml: Result<String, _> = report.junit();
-        write(path, xml.map_err(|error| Complaint::file(path, error))?)
-    });
+    // A file that cannot be written does not cost the text.
+    let written: Result<(), Complaint> = arguments.files.write(&report, || report.junit());
     say(out, &report.text(targets))?;
-    json.transpose()?;
-    junit.transpose()?;
+    written?;
     match complaint {
         Some(complaint) => Err(complaint),
         None if report.differences.is_empty() => Ok(ExitCode::SUCCESS),

@@ -1,11 +1,9 @@
 //! The results of a comparison, as text, JSON and JUnit's XML.
 
-use std::time::Duration;
-
-use quick_junit::{NonSuccessKind, TestCase, TestCaseStatus, TestSuite};
 use serde::Serialize;
 
 use super::super::PASSWORD;
+use super::super::files::Cases;
 use super::{CompareArguments, WITH_PASSWORD};
 use crate::compare::{Case, Findings};
 use crate::escape;
@@ -212,34 +210,17 @@ impl Report {
 
     /// A case for the run itself, and one for each kind and for each feature that is left out.
     pub(super) fn junit(&self) -> Result<String, quick_junit::SerializeError> {
-        let mut suite = TestSuite::new("compare");
-        let mut add = |name: &str, mut status: TestCaseStatus, message: &str| {
-            status.set_message(escape::line(message));
-            let mut case = TestCase::new(name.to_owned(), status);
-            case.set_classname("compare");
-            suite.add_test_case(case);
-        };
-        let failed = TestCaseStatus::non_success;
-        match &self.error {
-            Some(error) => add("run", failed(NonSuccessKind::Error), error),
-            None => add("run", TestCaseStatus::success(), ""),
-        }
+        let mut cases = Cases::new("compare", self.error.as_deref());
         for difference in &self.differences {
-            let mut status: TestCaseStatus = failed(NonSuccessKind::Failure);
-            status.set_description(self.page(difference));
-            add(&difference.kind, status, difference.summary);
+            cases.failed(&difference.kind, difference.summary, self.page(difference));
         }
         for Accepted { kind, sequences } in &self.accepted {
-            let message: String = format!("accepted; sequences: {sequences}");
-            add(kind, TestCaseStatus::skipped(), &message);
+            cases.skipped(kind, &format!("accepted; sequences: {sequences}"));
         }
         for LeftOut { feature, reason } in &self.left_out {
-            add(feature, TestCaseStatus::skipped(), reason);
+            cases.skipped(feature, reason);
         }
-        let mut whole = quick_junit::Report::new(self.labels().join(" with "));
-        whole.set_time(Duration::from_secs_f64(self.seconds));
-        whole.add_test_suite(suite);
-        whole.to_string()
+        cases.into_xml(&self.labels().join(" with "), self.seconds)
     }
 }
 
