@@ -59,8 +59,8 @@ enum Command {
     /// Checks with generated conversations that a broker keeps its messages.
     ///
     /// Exit status: 0 if all pass; 1 if one fails, if a required feature is missing, if nothing
-    /// was checked, or if the run was interrupted; 2 for wrong arguments; 3 if there is no broker,
-    /// or it refuses the login, went away or was not restarted.
+    /// was checked, or if the run was interrupted; 2 for wrong arguments and files; 3 if there is no
+    /// broker, or it refuses the login, went away or was not restarted.
     Fuzz(Box<fuzz::FuzzArguments>),
     /// Plays the same random sequences on two brokers, and reports each kind of difference
     /// (docs/comparing-brokers.md).

@@ -2,6 +2,7 @@
 
 mod features;
 mod report;
+mod results;
 
 use std::convert::Infallible;
 use std::io::{self, Write};
@@ -12,7 +13,8 @@ use amqp_codec::conversation::{Feature, Violation};
 use clap::{Args, value_parser};
 use futures_util::{StreamExt as _, stream};
 
-use super::common::{factor, interrupt, jobs};
+use super::common::{BrokerUrl, factor, interrupt, jobs};
+use super::files::ResultFiles;
 use super::progress::TICK;
 use super::{Complaint, PASSWORD, broker_at, say, target};
 use crate::control::Control;
@@ -22,6 +24,7 @@ use crate::fuzz::{Broker, Case, Cause, Finding, Findings, Fuzzer, Outage, Script
 use crate::preflight;
 use crate::report::text::cut;
 use crate::target::Target;
+use results::{Group, LeftOut, Results};
 
 const CONVERSATIONS: u64 = 1000;
 /// `--keep-going` ends at this many causes.
@@ -29,10 +32,8 @@ const CAUSES_MAX: usize = 100;
 
 #[derive(Debug, Args)]
 pub(super) struct FuzzArguments {
-    /// The broker. Without a password in the URL, it is that in the variable
-    /// AMQP_CONFORMANCE_PASSWORD, or guest. amqps takes the parameters cacertfile, certfile,
-    /// keyfile, verify and server_name_indication.
-    url: String,
+    #[command(flatten)]
+    url: BrokerUrl,
     /// How many conversations to run [default: 1000, or no limit with --seconds]
     #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u64).range(1..))]
     conversations: Option<u64>,
@@ -86,6 +87,8 @@ pub(super) struct FuzzArguments {
     /// Shows more than the last 60 lines of a transcript.
     #[arg(long)]
     verbose: bool,
+    #[command(flatten)]
+    files: ResultFiles,
 }
 
 fn command(text: &str) -> Result<String, &'static str> {
@@ -209,16 +212,27 @@ pub(super) async fn run(
 ) -> Result<ExitCode, Complaint> {
     arguments.check()?;
     let turns: Vec<Option<Violation>> = arguments.turns()?;
-    let target: Target = target(&arguments.url)?;
+    let target: Target = target(arguments.url.as_str())?;
+    arguments.files.ensure_distinct(&[])?;
+    arguments.files.prepare()?;
     let broker: String = broker_at(&target, arguments.timeout_factor).await?;
     say(out, &(cut(&format!("{broker} at {target}"), 120) + "\n"))?;
+    let mut results = Results::new(broker, &target, arguments.seed);
     let restart: Option<Control> = arguments.restart.clone().map(Control::command);
     let mut broker: Broker<'_> = Broker::new(&target, arguments.timeout_factor, restart).await;
     choose_prefix(&mut broker).await;
     let fuzzer = Fuzzer::new(broker);
     let fuzzing = async {
-        let status = fuzz(arguments, &turns, &target, &fuzzer, out).await;
+        let status = fuzz(arguments, &turns, &fuzzer, &mut results, out).await;
         fuzzer.broker.sweep().await;
+        results.error = match &status {
+            Err(complaint) => Some(complaint.text.clone()),
+            Ok(_) => fuzzer
+                .interrupted
+                .get()
+                .then(|| "the run was interrupted".to_owned()),
+        };
+        arguments.files.write(&results, || results.junit())?;
         status
     };
     let status: Result<ExitCode, Complaint> = tokio::select! {
@@ -234,11 +248,12 @@ pub(super) async fn run(
 async fn fuzz(
     arguments: &FuzzArguments,
     turns: &[Option<Violation>],
-    target: &Target,
     fuzzer: &Fuzzer<'_>,
+    results: &mut Results,
     out: &mut impl Write,
 ) -> Result<ExitCode, Complaint> {
-    let Chosen { features, broken } = choose_features(arguments, &fuzzer.broker, out).await?;
+    let Chosen { features, broken } =
+        choose_features(arguments, &fuzzer.broker, results, out).await?;
     let causes: usize = if arguments.keep_going { CAUSES_MAX } else { 1 };
     let began = Instant::now();
     let searched: Result<(), Outage> = tokio::select! {
@@ -246,19 +261,18 @@ async fn fuzz(
         never = tick(fuzzer) => match never {},
     };
     let mut findings: Findings = fuzzer.findings.take();
-    let restarts: u64 = fuzzer.broker.restarts.get();
-    say(
-        out,
-        &report::sum(arguments, &findings, restarts, began.elapsed()),
-    )?;
+    let (restarts, took): (u64, Duration) = (fuzzer.broker.restarts.get(), began.elapsed());
+    results.count(&findings, restarts, took);
+    say(out, &report::sum(arguments, &findings, restarts, took))?;
     findings.causes.truncate(causes);
-    show_reduced(arguments, fuzzer, &findings.causes, out).await?;
+    show_reduced(arguments, fuzzer, &findings.causes, results, out).await?;
 
     if let Err(outage @ (Outage::NotRestarted(_) | Outage::NotKilled | Outage::NotBack)) = searched
     {
         return Err(Complaint::unfit(outage));
     }
-    if let Some(lost) = preflight::lost(target, arguments.timeout_factor, false).await {
+    if let Some(lost) = preflight::lost(fuzzer.broker.target, arguments.timeout_factor, false).await
+    {
         return Err(Complaint::unfit(format_args!(
             "{lost}; --jobs 1 shows at which conversation"
         )));
@@ -293,6 +307,7 @@ struct Chosen {
 async fn choose_features(
     arguments: &FuzzArguments,
     broker: &Broker<'_>,
+    results: &mut Results,
     out: &mut impl Write,
 ) -> Result<Chosen, Complaint> {
     if let Some(case) = &arguments.choices {
@@ -310,6 +325,10 @@ async fn choose_features(
             out,
             &format!("left out {absent}: {}\n", escape::line(&lack.reason)),
         )?;
+        results.left_out.push(LeftOut {
+            feature: absent.to_string(),
+            reason: lack.reason,
+        });
     }
     let mut missing: Vec<Feature> = arguments.require.clone();
     missing.retain(|feature| !features.contains(feature));
@@ -335,6 +354,7 @@ async fn show_reduced(
     arguments: &FuzzArguments,
     fuzzer: &Fuzzer<'_>,
     causes: &[Cause],
+    results: &mut Results,
     out: &mut impl Write,
 ) -> Result<(), Complaint> {
     let time: Duration = match arguments.choices {
@@ -348,11 +368,10 @@ async fn show_reduced(
         .map(async |cause| (cause, fuzzer.reduce(&cause.examples, time).await))
         .buffered(arguments.jobs);
     while let Some((cause, reduced)) = reductions.next().await {
-        let finding: &Finding = match &reduced {
-            Ok(Some(shorter)) => shorter,
-            _ => &cause.examples[0],
-        };
-        say(out, &report::page(arguments, fuzzer.broker.target, finding))?;
+        let shorter: Option<&Finding> = reduced.as_ref().ok().and_then(Option::as_ref);
+        let group = Group::new(arguments, fuzzer.broker.target, cause, shorter);
+        say(out, &group.page)?;
+        results.failures.push(group);
         match reduced {
             Err(outage) => say(out, &format!("not reduced: {outage}\n"))?,
             Ok(None) if !time.is_zero() && !fuzzer.interrupted.get() => say(

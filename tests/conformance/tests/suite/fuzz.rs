@@ -7,7 +7,7 @@ use std::time::Duration;
 use amqp_broker::Broker;
 use amqp_codec::{Method, MethodId, ReplyCode, ShortStr, basic, channel, connection, table, tx};
 use amqp_tests::wrong::{
-    Fault, Unit, client, drops, frames, ignores, misreads_properties, nothing, rewrites,
+    Fault, Unit, answers, client, drops, frames, ignores, misreads_properties, nothing, rewrites,
     rewrites_body, serve,
 };
 use tokio::io::copy_bidirectional;
@@ -99,6 +99,62 @@ async fn a_wrong_answer_to_a_violation_fails_and_is_shown_as_text() {
     let (status, text) = fuzz(wrong, &format!("{options} --reduce-seconds 0")).await;
     assert!(status == 1 && text.contains(options), "{text}");
     assert!(text.contains("[2J") && !text.contains('\x1b'), "{text}");
+}
+
+#[tokio::test]
+async fn results_are_written_as_json_and_junit() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let [json, junit] = ["a.json", "a.xml"].map(|name| directory.path().join(name));
+    let run = async |fault: Fault, options: &str| {
+        let broker = Broker::start().await.expect("a free port");
+        let line = format!(
+            "fuzz --url amqp://guest:guest@{} --json {} --junit {} --timeout-factor=6 {options}",
+            serve(broker.address(), fault).await,
+            json.display(),
+            junit.display()
+        );
+        let (status, text) = program(&line.split(' ').collect::<Vec<_>>()).await;
+        let [json, xml] = [&json, &junit].map(|path| std::fs::read_to_string(path).expect(&text));
+        assert!(
+            !json.contains(":guest") && !xml.contains(":guest"),
+            "{json}{xml}"
+        );
+        let json: serde_json::Value = json.parse().expect("JSON");
+        (status, json, xml)
+    };
+
+    let (status, json, xml) = run(nothing(), "--conversations=1").await;
+    assert!(
+        status == 0 && json["passed"] == 1 && json["error"].is_null(),
+        "{json}"
+    );
+    assert_eq!(json["left_out"][0]["feature"], "restarts");
+    assert!(
+        xml.contains(r#"failures="0" errors="0""#) && xml.contains("<skipped"),
+        "{xml}"
+    );
+
+    let wrong = rewrites(|close: &mut channel::Close<'static>| {
+        close.reply_code = ReplyCode::RESOURCE_LOCKED
+    });
+    let (status, json, xml) = run(wrong, "--choices= --violations=MissingQueue").await;
+    assert!(status == 1 && json["failed"] == 1, "{json}");
+    let field = |name: &str| json["failures"][0][name].as_str().expect("text");
+    assert!(field("transcript").contains("channel.close"), "{json}");
+    assert!(
+        field("repeat").contains("--violations=MissingQueue"),
+        "{json}"
+    );
+    assert!(
+        xml.contains(r#"failures="1""#) && xml.contains("repeat: "),
+        "{xml}"
+    );
+
+    // A run that fails without a failed conversation must not look green either.
+    let refuses = answers(|_: tx::Select| connection::Close::new(ReplyCode::NOT_IMPLEMENTED, ""));
+    let (status, json, xml) = run(refuses, "--require=transactions").await;
+    assert_eq!(json["error"], "required, but left out: transactions");
+    assert!(status == 1 && xml.contains(r#"errors="1""#), "{xml}");
 }
 
 #[tokio::test]

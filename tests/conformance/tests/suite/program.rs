@@ -129,6 +129,13 @@ async fn wrong_arguments() {
         (&["matrix", "/dev/zero"], "the limit of 128 MiB"),
         (&["--profile", "/dev/zero"], "the limit of 4 MiB"),
         (&["fuzz", "http://localhost"], "the scheme is http"),
+        (&["fuzz"], "required arguments"),
+        (&["fuzz", "x", "--url=y"], "cannot be used with"),
+        (&["compare", "--url=http://localhost"], "the scheme is http"),
+        (
+            &["fuzz", "amqp://127.0.0.1:1", "--junit=/no/such/file"],
+            "error: /no/such/file: No such",
+        ),
         (&["fuzz", "x", "--violations=None"], "BadFrameEnd, "),
         (
             &[

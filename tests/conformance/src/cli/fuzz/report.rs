@@ -43,23 +43,28 @@ pub(super) fn sum(
     text.push('\n');
     if arguments.keep_going || findings.causes.len() > 1 {
         for (cause, number) in findings.causes.iter().zip(1..) {
-            let (harm, count) = (cause.failure().harm(), cause.count);
-            let reason: &str = cause.failure().reason();
-            let general: &str = reason
-                .split_once(':')
-                .map_or(reason, |(general, _)| general);
             let seeds: String = if arguments.choices.is_none() {
                 seeds(cause)
             } else {
                 String::new()
             };
             text.push_str(&format!(
-                "{number}. {harm}: {}; {count} failed{seeds}\n",
-                escape::line(general)
+                "{number}. {}; {} failed{seeds}\n",
+                escape::line(&kind(cause)),
+                cause.count
             ));
         }
     }
     text
+}
+
+/// The harm, and the reason without its details.
+pub(super) fn kind(cause: &Cause) -> String {
+    let reason: &str = cause.failure().reason();
+    let general: &str = reason
+        .split_once(':')
+        .map_or(reason, |(general, _)| general);
+    format!("{}: {general}", cause.failure().harm())
 }
 
 fn seeds(cause: &Cause) -> String {
@@ -77,8 +82,7 @@ fn seeds(cause: &Cause) -> String {
 /// The reason, the transcript, and the command that repeats it.
 pub(super) fn page(arguments: &FuzzArguments, target: &Target, finding: &Finding) -> String {
     let reason: &str = finding.failure.reason();
-    let whole: String = finding.failure.to_string();
-    let transcript: &str = whole.strip_prefix(reason).unwrap_or(&whole).trim();
+    let transcript: String = transcript(finding);
     let left_out: usize = match arguments.verbose {
         true => 0,
         false => transcript.lines().count().saturating_sub(LINES),
@@ -114,6 +118,12 @@ pub(super) fn page(arguments: &FuzzArguments, target: &Target, finding: &Finding
     lines.iter().map(|line| escape::line(line) + "\n").collect()
 }
 
+pub(super) fn transcript(finding: &Finding) -> String {
+    let whole: String = finding.failure.to_string();
+    let after_reason: Option<&str> = whole.strip_prefix(finding.failure.reason());
+    after_reason.unwrap_or(&whole).trim().to_owned()
+}
+
 /// The lines about the message that the reason names, and the cuts and restarts since its publish.
 fn history<'a>(reason: &str, lines: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     let Some(id) = reason.split('"').nth(1) else {
@@ -132,7 +142,7 @@ fn history<'a>(reason: &str, lines: impl Iterator<Item = &'a str>) -> Vec<&'a st
         .collect()
 }
 
-fn repeat(arguments: &FuzzArguments, target: &Target, finding: &Finding) -> String {
+pub(super) fn repeat(arguments: &FuzzArguments, target: &Target, finding: &Finding) -> String {
     let Script { case, violation } = &finding.script;
     let url: String = target.url();
     let mut words: Vec<String> = vec![shlex::try_quote(&url).unwrap_or_default().into_owned()];
