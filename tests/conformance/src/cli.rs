@@ -7,6 +7,7 @@ mod compare;
 mod files;
 mod fuzz;
 mod progress;
+mod queue_limits;
 mod text;
 
 use std::io::{self, Write};
@@ -209,7 +210,16 @@ fn profile(
     output: Option<&Path>,
     out: &mut impl Write,
 ) -> Result<ExitCode, Complaint> {
-    let Stored { report, edition } = read(result)?;
+    let Stored {
+        report,
+        edition,
+        queue_limits,
+    } = read(result)?;
+    if !queue_limits.is_empty() {
+        eprintln!(
+            "note: the queues of this run were limited, so some deviations may be due to a policy"
+        );
+    }
     if let Some(old) = &report.profile {
         let (checks, old) = (report.results.len(), escape::line(old));
         eprintln!("note: entries of {old} are kept only for the {checks} checks in this result");
@@ -242,18 +252,30 @@ struct Stored<R> {
     report: R,
     /// The edition of the suite that ran. The first two did not say.
     edition: Option<u32>,
+    /// What the broker's queues have shown of limits that the run did not ask for.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    queue_limits: Vec<String>,
 }
 
 impl Stored<Report> {
     /// Reads the text twice, because `flatten` would first copy all of it, at 32 bytes for each value.
     fn parse(text: &str) -> serde_json::Result<Self> {
         #[derive(Deserialize)]
-        struct Edition {
+        struct Rest {
             edition: Option<u32>,
+            #[serde(default)]
+            queue_limits: Vec<String>,
         }
         let report: Report = serde_json::from_str(text)?;
-        let Edition { edition } = serde_json::from_str(text)?;
-        Ok(Self { report, edition })
+        let Rest {
+            edition,
+            queue_limits,
+        } = serde_json::from_str(text)?;
+        Ok(Self {
+            report,
+            edition,
+            queue_limits,
+        })
     }
 }
 
@@ -315,22 +337,15 @@ async fn check(
         ..Options::default()
     };
     let checks = checks.into_iter().map(Rc::new).collect();
-    let (report, unannounced) = run(arguments, &plan, &target, checks, broker, &options).await?;
+    let ran: Ran = run(arguments, &plan, &target, checks, broker, &options).await?;
     // A disk may be full: that costs the file, not the report.
-    let written = write_files(&arguments.common, &report);
+    let written = write_files(&arguments.common, &ran.report, &ran.queue_limits);
     say(
         out,
-        &text::text(
-            arguments,
-            &plan,
-            &target,
-            &report,
-            &unannounced,
-            left_out.len(),
-        ),
+        &text::text(arguments, &plan, &target, &ran, left_out.len()),
     )?;
     written?;
-    Ok(status(&report))
+    Ok(status(&ran.report))
 }
 
 fn target(url: &str) -> Result<Target, Complaint> {
@@ -378,6 +393,14 @@ fn lost_without_cause(report: &Report) -> bool {
     report.incidents.iter().any(|it| it.culprits.is_empty())
 }
 
+/// What a run has found out about a broker.
+struct Ran {
+    report: Report,
+    /// The capabilities of the extensions that it has and does not announce.
+    unannounced: Vec<&'static str>,
+    queue_limits: Vec<String>,
+}
+
 async fn run(
     arguments: &RunArguments,
     plan: &Plan,
@@ -385,27 +408,36 @@ async fn run(
     checks: Vec<Rc<Check>>,
     broker: String,
     options: &Options,
-) -> Result<(Report, Vec<&'static str>), Complaint> {
+) -> Result<Ran, Complaint> {
     let strict = arguments.common.strict;
     let progress = Progress::new(runner::count(&checks, options), strict);
     let began = Instant::now();
     let profile = plan.profile.as_ref();
-    let run = runner::run_and_learn(checks, target, profile, options, |result| {
-        progress.add(result)
-    });
-    let (found, unannounced) = tokio::select! {
-        found = run => found,
-        error = interrupt(&options.interrupted, std::slice::from_ref(target)) => return Err(error),
+    let run = async {
+        let (found, unannounced) =
+            runner::run_and_learn(checks, target, profile, options, |result| {
+                progress.add(result)
+            })
+            .await;
+        let report = Report {
+            broker,
+            target: target.to_string(),
+            profile: arguments.common.profile.clone(),
+            strict,
+            seconds: began.elapsed().as_secs_f64(),
+            results: found.results,
+            incidents: found.incidents,
+        };
+        let queue_limits: Vec<String> = queue_limits::find(&report, target, options).await;
+        Ran {
+            report,
+            unannounced,
+            queue_limits,
+        }
+    };
+    tokio::select! {
+        ran = run => Ok(ran),
+        error = interrupt(&options.interrupted, std::slice::from_ref(target)) => Err(error),
         never = progress.tick() => match never {},
-    };
-    let report = Report {
-        broker,
-        target: target.to_string(),
-        profile: arguments.common.profile.clone(),
-        strict,
-        seconds: began.elapsed().as_secs_f64(),
-        results: found.results,
-        incidents: found.incidents,
-    };
-    Ok((report, unannounced))
+    }
 }

@@ -35,6 +35,7 @@ mod invariants;
 mod labels;
 mod leftovers;
 mod limit;
+mod policy;
 pub mod preflight;
 pub mod profile;
 mod record;

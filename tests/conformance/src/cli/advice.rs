@@ -6,20 +6,20 @@ use crate::checks;
 use crate::event::SILENCE;
 use crate::failure::{NOT_READ, TIMEOUT};
 use crate::incident::Lost;
+use crate::policy;
 use crate::profile::{Profile, SHIPPED};
 use crate::report::{CheckResult, Report};
 use crate::verdict::{IN_PART, Verdict};
 
-/// `repeat` makes the command for the same run with one more option.
+/// `repeat` makes the command for the same run with one more option. `queue_limits` are those that
+/// the broker's queues have shown.
 pub(super) fn lines(
     report: &Report,
+    queue_limits: &[String],
     timeout_factor: f64,
     repeat: impl Fn(String) -> String,
 ) -> Vec<String> {
-    let built_in: Option<(&str, Profile)> = match report.profile {
-        Some(_) => None,
-        None => profile_of(&report.broker),
-    };
+    let built_in: Option<(&str, Profile)> = built_in_profile(report);
     let (known, others): (Vec<&CheckResult>, Vec<&CheckResult>) = report
         .failures()
         .filter(|result| result.verdict != Verdict::NotRun)
@@ -30,7 +30,9 @@ pub(super) fn lines(
         });
 
     let mut lines: Vec<String> = checked_in_part(report);
-    if let Some(sign) = sign_of_slowness(report, &others) {
+    lines.extend(policy::notice(queue_limits));
+    // A message that a limit has dropped shows as silence too, and no wait brings it back.
+    if let Some(sign) = sign_of_slowness(report, &others).filter(|_| queue_limits.is_empty()) {
         let factor: f64 = (timeout_factor * 4.0).min(1000.0);
         lines.push(format!(
             "{sign}. If a machine is busy or the broker is far away, try --timeout-factor {factor}."
@@ -48,6 +50,23 @@ pub(super) fn lines(
     lines
 }
 
+/// The checks that have found a broken rule which no profile knows, even if that fails no run.
+pub(super) fn surprises(report: &Report) -> Vec<&CheckResult> {
+    let built_in: Option<(&str, Profile)> = built_in_profile(report);
+    let is_surprise = |result: &&CheckResult| match result.verdict {
+        Verdict::Deviation => result.is_newer(),
+        Verdict::NotRun | Verdict::Unimplemented => false,
+        _ => !built_in
+            .iter()
+            .any(|(_, profile)| is_known(profile, result)),
+    };
+    let broken = report
+        .results
+        .iter()
+        .filter(|result| result.expected.is_some());
+    broken.filter(is_surprise).collect()
+}
+
 /// One line for each reason.
 fn checked_in_part(report: &Report) -> Vec<String> {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
@@ -62,9 +81,12 @@ fn checked_in_part(report: &Report) -> Vec<String> {
     counts.into_iter().map(line).collect()
 }
 
-/// The built-in profile of this version: `rabbitmq-4.3` for `RabbitMQ 4.3.6`.
-fn profile_of(broker: &str) -> Option<(&'static str, Profile)> {
-    let version: String = broker.to_ascii_lowercase().replace(' ', "-");
+/// For a run without a profile, that of the broker's version: `rabbitmq-4.3` for `RabbitMQ 4.3.6`.
+fn built_in_profile(report: &Report) -> Option<(&'static str, Profile)> {
+    if report.profile.is_some() {
+        return None;
+    }
+    let version: String = report.broker.to_ascii_lowercase().replace(' ', "-");
     let (name, _) = SHIPPED
         .iter()
         .find(|(name, _)| version.starts_with(&format!("{name}.")))?;

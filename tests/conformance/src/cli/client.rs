@@ -58,7 +58,7 @@ pub(super) async fn check(
         error = interrupt(&interrupted, &[]) => return Err(error),
     };
     // A disk may be full: that costs the file, not the report.
-    let written = write_files(common, &report);
+    let written = write_files(common, &report, &[]);
     say(out, &page(arguments, &report))?;
     written.map(|()| status(&report))
 }

@@ -115,11 +115,17 @@ pub(super) fn prepare_files(arguments: &Common, checks: &[Check]) -> Result<(), 
 }
 
 /// A file that cannot be written does not cost the others.
-pub(super) fn write_files(arguments: &Common, report: &Report) -> Result<(), Complaint> {
-    let edition = Some(edition::LATEST);
-    let results: Result<(), Complaint> = arguments
-        .files
-        .write(&Stored { report, edition }, || report::junit(report));
+pub(super) fn write_files(
+    arguments: &Common,
+    report: &Report,
+    queue_limits: &[String],
+) -> Result<(), Complaint> {
+    let stored = Stored {
+        report,
+        edition: Some(edition::LATEST),
+        queue_limits: queue_limits.to_vec(),
+    };
+    let results: Result<(), Complaint> = arguments.files.write(&stored, || report::junit(report));
     let transcripts = arguments.transcripts.as_deref().map(|directory| {
         report.results.iter().try_for_each(|result| {
             let chopped = if result.chopped { ".chopped" } else { "" };

@@ -9,7 +9,7 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use amqp_codec::conversation::{Feature, Violation};
+use amqp_codec::conversation::{Feature, Harm, Violation};
 use clap::{Args, value_parser};
 use futures_util::{StreamExt as _, stream};
 
@@ -21,6 +21,7 @@ use crate::control::Control;
 use crate::escape;
 use crate::fuzz::probe::choose_prefix;
 use crate::fuzz::{Broker, Case, Cause, Finding, Findings, Fuzzer, Outage, Script};
+use crate::policy;
 use crate::preflight;
 use crate::report::text::cut;
 use crate::target::Target;
@@ -278,6 +279,7 @@ async fn fuzz(
         )));
     }
     searched.map_err(|outage| Complaint::new(1, outage))?;
+    explain_losses(fuzzer, &findings.causes, results, out).await?;
     if !broken.is_empty() {
         let names: String = features::names(&broken, ",");
         return Err(Complaint::new(
@@ -382,6 +384,22 @@ async fn show_reduced(
         }
     }
     Ok(())
+}
+
+/// Says so if a policy may have dropped the messages that are missing.
+async fn explain_losses(
+    fuzzer: &Fuzzer<'_>,
+    causes: &[Cause],
+    results: &mut Results,
+    out: &mut impl Write,
+) -> Result<(), Complaint> {
+    let is_loss = |cause: &Cause| cause.failure().harm() == Harm::Lost;
+    if causes.iter().any(is_loss) && !fuzzer.interrupted.get() {
+        results.queue_limits = fuzzer.broker.queue_limits().await;
+    }
+    policy::notice(&results.queue_limits)
+        .iter()
+        .try_for_each(|line| say(out, &format!("{line}\n")))
 }
 
 /// Why a run without a failure does not pass.

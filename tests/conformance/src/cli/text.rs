@@ -1,6 +1,6 @@
 //! The report for people: the causes on one screen, their details, the table, and the sum.
 
-use super::{Common, PASSWORD, Plan, RunArguments, advice, lost_without_cause};
+use super::{Common, PASSWORD, Plan, Ran, RunArguments, advice, lost_without_cause};
 use crate::check::Level;
 use crate::checks;
 use crate::edition;
@@ -14,10 +14,14 @@ pub(super) fn text(
     arguments: &RunArguments,
     plan: &Plan,
     target: &Target,
-    report: &Report,
-    unannounced: &[&str],
+    ran: &Ran,
     left_out: usize,
 ) -> String {
+    let Ran {
+        report,
+        unannounced,
+        queue_limits,
+    } = ran;
     let repeat = |result: &CheckResult| repeat(arguments, plan, target, result);
     let unexplained = report
         .incidents
@@ -39,15 +43,19 @@ pub(super) fn text(
             "These commands take the password from the variable {PASSWORD}.\n"
         ));
     }
+    if !overview.is_empty() && !queue_limits.is_empty() {
+        overview.insert_str(0, "This broker limits its queues, so a policy may be the cause of what follows. See the last lines.\n");
+    }
     let title = format!("{} at {}", report.broker, report.target);
     let mut notes = notes(arguments, report, left_out);
     if !unannounced.is_empty() {
         let capabilities = unannounced.join(", ");
         notes.insert(0, format!("not announced: {capabilities}; the broker has these extensions, but clients that read its capabilities will not use them"));
     }
-    let advice: Vec<String> = advice::lines(report, common.timeout_factor, |option| {
-        repeat_all(arguments, target, option)
-    });
+    let advice: Vec<String> =
+        advice::lines(report, queue_limits, common.timeout_factor, |option| {
+            repeat_all(arguments, target, option)
+        });
     page(common, report, &title, &overview, repeat, &notes, &advice)
 }
 

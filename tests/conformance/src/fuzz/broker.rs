@@ -11,6 +11,7 @@ use crate::connection::Connection;
 use crate::context::Context;
 use crate::control::Control;
 use crate::leftovers::{Leftovers, delete};
+use crate::policy::{self, Demand};
 use crate::record::Leftover;
 use crate::stream::Stream;
 use crate::target::Target;
@@ -185,6 +186,12 @@ impl<'a> Broker<'a> {
             Ok(())
         };
         self.on_channel(delete_all).await;
+    }
+
+    /// A sentence for each limit that a queue of a conversation would have.
+    pub(crate) async fn queue_limits(&self) -> Vec<String> {
+        let context: Context = preflight::context(self.target, self.timeout_factor, Chop::Nothing);
+        policy::limits(&context, &self.new_prefix(), Demand::USUAL, &self.leftovers).await
     }
 
     /// Tries once more to delete what the clean-ups have left.

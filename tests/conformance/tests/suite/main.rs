@@ -9,6 +9,7 @@ mod fuzz;
 mod lost;
 mod neighbours;
 mod other_brokers;
+mod policies;
 mod program;
 mod reports;
 mod runner;

@@ -26,6 +26,8 @@ pub(super) struct Results {
     pub(super) left_out: Vec<LeftOut>,
     /// The most harmful first.
     pub(super) failures: Vec<Group>,
+    /// The limits of queues that may explain a lost message.
+    pub(super) queue_limits: Vec<String>,
     /// Why the run is not complete, or proves nothing.
     pub(super) error: Option<String>,
 }
