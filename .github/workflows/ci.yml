@@ -86,3 +86,5 @@ jobs:
       - uses: actions/checkout@v4
       - run: cargo test --locked --no-fail-fast
       - run: cargo check --locked -p amqp-examples --all-targets
+      # The tests of these tools need Linux.
+      - run: cargo build --locked -p amqp-conformance -p amqp-trace
