@@ -10,7 +10,7 @@ use amqp_codec::{Limits, ProtocolHeader, RawFrame};
 use anstream::AutoStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpStream, lookup_host};
 
 use crate::line::Line;
 use crate::summary::Summary;
@@ -87,10 +87,22 @@ async fn listen(
     Ok(())
 }
 
+/// Tries each address of the host. The error names them.
+async fn reach(broker: &str) -> io::Result<(SocketAddr, TcpStream)> {
+    let mut errors: Vec<String> = Vec::new();
+    for address in lookup_host(broker).await? {
+        match TcpStream::connect(address).await {
+            Ok(server) => return Ok((address, server)),
+            Err(error) if address.to_string() == broker => return Err(error),
+            Err(error) => errors.push(format!("{address}: {error}")),
+        }
+    }
+    Err(io::Error::other(errors.join("; ")))
+}
+
 async fn connect(client: TcpStream, address: SocketAddr, broker: String, sides: [Side; 2]) {
     let [mut client_side, mut broker_side] = sides;
-    let connected: io::Result<TcpStream> = TcpStream::connect(&broker).await;
-    let (broker, server) = match connected.and_then(|server| Ok((server.peer_addr()?, server))) {
+    let (broker, server) = match reach(&broker).await {
         Ok(connected) => connected,
         Err(error) => return broker_side.error(&format!("cannot connect to {broker}: {error}")),
     };

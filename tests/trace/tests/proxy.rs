@@ -24,6 +24,10 @@ type Log = Lines<BufReader<ChildStderr>>;
 /// Returns the program, its address, and the rest of its standard error.
 fn start(command: &mut Command, broker: &Broker) -> (Program, String, Log) {
     command.args([&broker.address().to_string(), "--listen", "127.0.0.1:0"]);
+    listening(command)
+}
+
+fn listening(command: &mut Command) -> (Program, String, Log) {
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut program = Program(command.spawn().unwrap());
     let mut log = BufReader::new(program.0.stderr.take().unwrap()).lines();
@@ -81,6 +85,25 @@ async fn prints_a_line_for_each_frame() {
     assert!(!lines.iter().any(|line| line.contains("guest")));
     // No colours without a terminal.
     assert!(!lines.iter().any(|line| line.contains('\x1b')));
+}
+
+#[test]
+fn an_error_names_the_addresses_of_the_broker() {
+    // It keeps the port from others, and does not listen.
+    let closed = tokio::net::TcpSocket::new_v4().unwrap();
+    closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = closed.local_addr().unwrap();
+    let name = format!("localhost:{}", address.port());
+    let mut command = Command::new(PROXY);
+    command.args([&name, "--listen", "127.0.0.1:0"]);
+    let (mut program, proxy, _log) = listening(&mut command);
+    let _client = std::net::TcpStream::connect(proxy).unwrap();
+    let mut lines = BufReader::new(program.0.stdout.take().unwrap()).lines();
+    let line = lines.next().unwrap().unwrap();
+    assert!(
+        line.contains(&name) && line.contains(&format!("{address}: ")),
+        "{line}"
+    );
 }
 
 #[tokio::test]
