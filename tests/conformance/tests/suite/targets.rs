@@ -216,3 +216,20 @@ async fn user_without_rights() {
         assert!(unfit.to_string().contains("channel.close 403"), "{unfit}");
     }
 }
+
+/// The README of the broker in memory lists this difference.
+#[tokio::test]
+async fn rabbitmq_accepts_the_header_of_0_9_and_the_broker_in_memory_does_not() {
+    let memory = amqp_broker::Broker::start().await.expect("a free port");
+    let rabbitmq = Broker::shared(Version::V4_0).await;
+    // The type of a method frame, and the first letter of a protocol header.
+    for (address, first) in [(rabbitmq.address(), 1), (memory.address(), b'A')] {
+        let mut stream = TcpStream::connect(address).await.expect("it listens");
+        stream
+            .write_all(b"AMQP\x01\x01\x00\x09")
+            .await
+            .expect("it reads");
+        assert_eq!(stream.read_u8().await.expect("an answer"), first);
+    }
+    assert!(include_str!("../../../broker/README.md").contains("`AMQP 1 1 0 9`"));
+}
