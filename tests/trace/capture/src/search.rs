@@ -10,7 +10,11 @@ use amqp_codec::{Limits, MethodId, ProtocolHeader, RawFrame};
 /// otherwise, so the search need not know `frame_max`.
 const LONG_CHAIN: usize = 1 << 20;
 
-const HEADER_0_9_1: [u8; 8] = ProtocolHeader::AMQP_0_9_1.to_bytes();
+/// The header of 0-9-1, and that of 0-9. RabbitMQ accepts both, and py-amqp has sent the second.
+const HEADERS: [[u8; 8]; 2] = [
+    ProtocolHeader::AMQP_0_9_1.to_bytes(),
+    *b"AMQP\x01\x01\x00\x09",
+];
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Verdict {
@@ -36,15 +40,17 @@ pub(crate) fn search(bytes: &[u8], limits: &Limits) -> Verdict {
     let mut visited = vec![false; bytes.len()];
     for start in 0..bytes.len() {
         // A load balancer may send something of its own before the protocol header.
-        let is_header =
-            bytes[start] == HEADER_0_9_1[0] && bytes[start..].starts_with(&HEADER_0_9_1);
+        let is_header = bytes[start] == b'A'
+            && HEADERS
+                .iter()
+                .any(|header| bytes[start..].starts_with(header));
         if !is_header && start > 0 && bytes[start - 1] != FRAME_END {
             continue;
         }
         let mut end = start;
         while !std::mem::replace(&mut visited[end], true) {
             match RawFrame::parse(&bytes[end..], limits) {
-                _ if is_header && end == start => end += HEADER_0_9_1.len(),
+                _ if is_header && end == start => end += HEADERS[0].len(),
                 Ok(Some((frame, length))) if end > start || is_plausible(&frame) => end += length,
                 Ok(None) => {
                     open = open.or(Some(start));

@@ -233,6 +233,12 @@ fn reads_rotated_files_as_one_capture() {
         std::fs::write(path, file).unwrap();
     }
     assert_eq!(decode(b"", &paths), whole);
+    // No shell expands these, as on Windows.
+    let pattern = |name: &str| format!("{}/{name}", env!("CARGO_TARGET_TMPDIR"));
+    assert_eq!(decode(b"", &[&pattern("ring?")]), whole);
+    assert_eq!(decode(b"", &[&pattern("rin*0"), paths[2], paths[3]]), whole);
+    let (_, error) = decode(b"", &[&pattern("no-ring*")]);
+    assert!(error.unwrap().contains("no-ring*"));
 
     std::fs::write(paths[2], [&files[0][..], b"rest"].concat()).unwrap();
     let (output, error) = decode(b"", &paths);
@@ -382,6 +388,10 @@ fn names_other_versions_of_amqp() {
         let stream = [&header[..], &publish(b"hi")].concat();
         assert_eq!(notes(&stream, &[]), "");
         assert_eq!(lines(&segments(&stream, 100))[2..], PUBLISH);
+        // Without the SYN, or behind a load balancer's line, the header has to be searched for.
+        assert_eq!(lines(&segments(&stream, 100)[1..])[2..], PUBLISH);
+        let balanced = [b"PROXY UNKNOWN\r\n", &stream[..]].concat();
+        assert!(lines(&segments(&balanced, 100)).ends_with(&PUBLISH.map(String::from)));
     }
 }
 

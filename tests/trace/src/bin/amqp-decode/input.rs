@@ -5,6 +5,8 @@ use std::io::{self, Cursor, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use glob::{MatchOptions, glob_with};
+
 use crate::Failure;
 
 /// The name that stands for standard input.
@@ -66,10 +68,11 @@ impl Part {
 }
 
 pub(crate) fn open(paths: &[PathBuf]) -> Result<Input, Failure> {
-    let path: &Path = match paths {
+    let paths: Vec<PathBuf> = paths.iter().flat_map(|path| expand(path)).collect();
+    let path: &Path = match paths.as_slice() {
         [] => Path::new(STDIN),
         [path] => path,
-        _ => return in_order(paths).map(Input::Capture),
+        _ => return in_order(&paths).map(Input::Capture),
     };
     let (start, source) = peek(path, SHORTEST).map_err(|failure| match failure {
         Failure::Io(_) => failure.in_file(Some(path)),
@@ -79,6 +82,26 @@ pub(crate) fn open(paths: &[PathBuf]) -> Result<Input, Failure> {
         true => Input::Capture(vec![Part::Only(source)]),
         false => Input::Stream(source),
     })
+}
+
+/// The files that a name with `*` or `?` stands for, because no shell expands it on Windows. A name
+/// that matches nothing stays, and so gets the error of a missing file.
+fn expand(path: &Path) -> Vec<PathBuf> {
+    let options = MatchOptions {
+        case_sensitive: !cfg!(windows),
+        ..MatchOptions::new()
+    };
+    let matches: Vec<PathBuf> = path
+        .to_str()
+        .filter(|name| name.contains(['*', '?']) && !path.exists())
+        // On Windows, a bracket is an ordinary character.
+        .and_then(|name| glob_with(&name.replace('[', "[[]"), options).ok())
+        .map(|found| found.flatten().collect())
+        .unwrap_or_default();
+    match matches.is_empty() {
+        true => vec![path.into()],
+        false => matches,
+    }
 }
 
 /// The names do not tell the order: a shell puts 10 before 2, and `tcpdump -W` reuses names.

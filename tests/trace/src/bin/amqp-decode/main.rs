@@ -30,7 +30,7 @@ use input::Input;
 )]
 struct Arguments {
     /// The capture or recording, or the files of a rotated capture in any order; standard input if
-    /// there is none, or for `-`.
+    /// there is none, or for `-`. A name may have the wildcards `*` and `?`.
     files: Vec<PathBuf>,
     /// Print a JSON object for each frame.
     #[arg(long)]
