@@ -77,12 +77,13 @@ pub(crate) async fn limits(
     found
 }
 
-/// The lines of a report about these limits.
-pub(crate) fn notice(limits: &[String]) -> Vec<String> {
+/// What a report says about these limits, in whole lines. Without a limit that is nothing.
+pub(crate) fn notice(limits: &[String]) -> String {
     let advice: &str = "A policy may be the cause of these failures. Ask the operator, or use a virtual host without policies.";
-    let mut lines: Vec<String> = limits.to_vec();
-    lines.extend((!limits.is_empty()).then(|| advice.to_owned()));
-    lines
+    match limits {
+        [] => String::new(),
+        _ => format!("{}\n{advice}\n", limits.join("\n")),
+    }
 }
 
 struct Probe {

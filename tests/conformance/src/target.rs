@@ -206,8 +206,8 @@ impl Target {
         let state: &str = match env::var(name).as_deref() {
             Ok("") => "is empty",
             Ok(_) => return Some(format!("the password is that in the variable {name}")),
-            Err(env::VarError::NotPresent) => "is not set, so `guest` was tried",
-            Err(env::VarError::NotUnicode(_)) => "is not UTF-8, so `guest` was tried",
+            Err(env::VarError::NotPresent) => "is not set, so the password `guest` was tried",
+            Err(env::VarError::NotUnicode(_)) => "is not UTF-8, so the password `guest` was tried",
         };
         Some(format!(
             "the URL has no password, and the variable {name} {state}"

@@ -30,7 +30,7 @@ pub(super) fn lines(
         });
 
     let mut lines: Vec<String> = checked_in_part(report);
-    lines.extend(policy::notice(queue_limits));
+    lines.extend(policy::notice(queue_limits).lines().map(str::to_owned));
     // A message that a limit has dropped shows as silence too, and no wait brings it back.
     if let Some(sign) = sign_of_slowness(report, &others).filter(|_| queue_limits.is_empty()) {
         let factor: f64 = (timeout_factor * 4.0).min(1000.0);

@@ -12,6 +12,7 @@ use super::{Complaint, Stored, write};
 use crate::check::{Check, Level};
 use crate::context::PREFIX;
 use crate::edition;
+use crate::policy;
 use crate::profile::Profile;
 use crate::report::{self, Report};
 use crate::target::Target;
@@ -125,7 +126,8 @@ pub(super) fn write_files(
         edition: Some(edition::LATEST),
         queue_limits: queue_limits.to_vec(),
     };
-    let results: Result<(), Complaint> = arguments.files.write(&stored, || report::junit(report));
+    let junit = || report::junit_with_notice(report, &policy::notice(queue_limits));
+    let results: Result<(), Complaint> = arguments.files.write(&stored, junit);
     let transcripts = arguments.transcripts.as_deref().map(|directory| {
         report.results.iter().try_for_each(|result| {
             let chopped = if result.chopped { ".chopped" } else { "" };

@@ -70,7 +70,7 @@ pub(super) struct CompareArguments {
     #[arg(long, value_name = "NUMBER", default_value_t = 16, value_parser = jobs)]
     jobs: usize,
     /// How long to look for shorter sequences, at the end and after each 500 sequences.
-    #[arg(long, value_name = "SECONDS", default_value_t = 25)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 20)]
     reduce_seconds: u64,
     /// Multiplies every wait, for a slow machine, or a broker that is far away.
     #[arg(long, value_name = "FACTOR", default_value_t = 1.0, value_parser = factor)]

@@ -261,12 +261,15 @@ async fn fuzz(
         searched = fuzzer.search(arguments.scripts(turns, &features), arguments.jobs, causes) => searched,
         never = tick(fuzzer) => match never {},
     };
-    let mut findings: Findings = fuzzer.findings.take();
+    let findings: Findings = fuzzer.findings.take();
     let (restarts, took): (u64, Duration) = (fuzzer.broker.restarts.get(), began.elapsed());
     results.count(&findings, restarts, took);
     say(out, &report::sum(arguments, &findings, restarts, took))?;
-    findings.causes.truncate(causes);
-    show_reduced(arguments, fuzzer, &findings.causes, results, out).await?;
+    // Conversations that were under way can have found more causes than were asked for.
+    let (shown, further) = findings.causes.split_at(causes.min(findings.causes.len()));
+    show_reduced(arguments, fuzzer, shown, results, out).await?;
+    let unreduced = |cause: &Cause| Group::new(arguments, fuzzer.broker.target, cause, None);
+    results.failures.extend(further.iter().map(unreduced));
 
     if let Err(outage @ (Outage::NotRestarted(_) | Outage::NotKilled | Outage::NotBack)) = searched
     {
@@ -397,9 +400,7 @@ async fn explain_losses(
     if causes.iter().any(is_loss) && !fuzzer.interrupted.get() {
         results.queue_limits = fuzzer.broker.queue_limits().await;
     }
-    policy::notice(&results.queue_limits)
-        .iter()
-        .try_for_each(|line| say(out, &format!("{line}\n")))
+    say(out, &policy::notice(&results.queue_limits))
 }
 
 /// Why a run without a failure does not pass.

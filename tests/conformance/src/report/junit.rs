@@ -12,6 +12,14 @@ use crate::verdict::Verdict;
 /// # Errors
 /// The XML cannot be written.
 pub fn junit(report: &Report) -> Result<String, quick_junit::SerializeError> {
+    junit_with_notice(report, "")
+}
+
+/// The text of each failure begins with the notice.
+pub(crate) fn junit_with_notice(
+    report: &Report,
+    notice: &str,
+) -> Result<String, quick_junit::SerializeError> {
     let mut whole = quick_junit::Report::new(escape::line(&report.broker));
     whole.set_time(Duration::from_secs_f64(report.seconds));
     for group in report.groups() {
@@ -22,14 +30,14 @@ pub fn junit(report: &Report) -> Result<String, quick_junit::SerializeError> {
                 .results
                 .iter()
                 .filter(of_group)
-                .map(|result| case(result, report.strict)),
+                .map(|result| case(result, report.strict, notice)),
         );
         whole.add_test_suite(suite);
     }
     whole.to_string()
 }
 
-fn case(result: &CheckResult, strict: bool) -> TestCase {
+fn case(result: &CheckResult, strict: bool, notice: &str) -> TestCase {
     let mut status = match result.verdict {
         // Its cause has a failure of its own.
         _ if result.needs().is_some() => TestCaseStatus::skipped(),
@@ -42,7 +50,7 @@ fn case(result: &CheckResult, strict: bool) -> TestCase {
     };
     if result.fails(strict) {
         status.set_type(result.verdict.to_string());
-        status.set_description(failure(result));
+        status.set_description(format!("{notice}{}", failure(result)));
     }
     status.set_message(result.summary());
     let mut case = TestCase::new(result.label(), status);

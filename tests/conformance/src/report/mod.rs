@@ -27,6 +27,7 @@ pub(crate) use breaches::Breaches;
 pub use document::{document, summary};
 pub use html::matrix;
 pub use junit::junit;
+pub(crate) use junit::junit_with_notice;
 pub use profile::first_profile;
 pub(crate) use profile::first_profile_of;
 pub use text::{causes, failure, table};

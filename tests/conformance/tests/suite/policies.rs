@@ -26,8 +26,8 @@ async fn with_policy(definition: &str) -> String {
 async fn assert_noticed(definition: &str, check: &str, limit: &str) {
     let url = with_policy(definition).await;
     let directory = tempfile::tempdir().expect("a directory");
-    let path = directory.path().join("a.json");
-    let json = path.to_str().expect("a path of letters");
+    let paths = ["a.json", "a.xml"].map(|name| directory.path().join(name));
+    let [json, junit] = [0, 1].map(|index| paths[index].to_str().expect("a path of letters"));
     let (status, said) = program(&[
         "--url",
         &url,
@@ -36,6 +36,8 @@ async fn assert_noticed(definition: &str, check: &str, limit: &str) {
         check,
         "--json",
         json,
+        "--junit",
+        junit,
     ])
     .await;
     assert!(
@@ -48,6 +50,8 @@ async fn assert_noticed(definition: &str, check: &str, limit: &str) {
         !said.contains("try --timeout-factor") && !said.contains("clean-up"),
         "{said}"
     );
+    let xml = std::fs::read_to_string(junit).expect("a file");
+    assert!(xml.contains(NOTICE), "{xml}");
     let (status, said) = program(&["profile", json]).await;
     assert!(status == 0 && said.contains("due to a policy"), "{said}");
 }
@@ -91,12 +95,15 @@ async fn a_delivery_limit() {
 #[tokio::test]
 async fn the_fuzzer_notices_a_length_limit_that_drops() {
     let url = with_policy(r#"{"max-length":2}"#).await;
-    let (status, said) = program(&["fuzz", &url, "--jobs=1", "--reduce-seconds=0"]).await;
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let junit = format!("--junit={}", file.path().display());
+    let (status, said) = program(&["fuzz", &url, "--jobs=1", "--reduce-seconds=0", &junit]).await;
     assert!(
         status == 1 && said.contains("keeps only its newest 2 messages"),
         "{said}"
     );
-    assert!(said.contains(NOTICE), "{said}");
+    let xml = std::fs::read_to_string(&file).expect("a file");
+    assert!(said.contains(NOTICE) && xml.contains(NOTICE), "{said}{xml}");
 }
 
 #[tokio::test]

@@ -7,6 +7,7 @@ use serde::Serialize;
 use super::super::files::Cases;
 use super::{FuzzArguments, report};
 use crate::fuzz::{Cause, Finding, Findings};
+use crate::policy;
 use crate::target::Target;
 
 /// What `--json` writes.
@@ -98,10 +99,11 @@ impl Results {
     /// A case for the run itself, and one for each group and for each feature that is left out.
     pub(super) fn junit(&self) -> Result<String, quick_junit::SerializeError> {
         let mut cases = Cases::new("fuzz", self.error.as_deref());
+        let notice: String = policy::notice(&self.queue_limits);
         for group in &self.failures {
             // Two groups can be of one kind, and some readers keep only one case of each name.
             let name: String = format!("{} (seed {})", group.kind, group.seeds[0]);
-            cases.failed(&name, &group.reason, group.page.clone());
+            cases.failed(&name, &group.reason, format!("{notice}{}", group.page));
         }
         for LeftOut { feature, reason } in &self.left_out {
             cases.skipped(feature, reason);
