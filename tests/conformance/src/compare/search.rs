@@ -12,14 +12,14 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use tokio::sync::Semaphore;
 
-use super::features;
+use super::features::{self, Features};
 use super::kind::Kind;
 use super::play::{Brokers, Case, Difference, Group, Outcome, Pace, play};
 use crate::preflight;
 
 const FAST: Pace = pace(300, 0);
 const SLOW: Pace = pace(1000, 10);
-const SLOWEST: Pace = pace(3000, 100);
+const SLOWEST: Pace = pace(3000, 40);
 /// After so many sequences, their differences are examined.
 const ROUND: usize = 500;
 
@@ -63,9 +63,23 @@ impl Findings {
         self.kinds.keys().any(|known| known.covers(kind))
     }
 
-    fn has_one_like(&self, difference: &Difference) -> bool {
-        let mut findings = self.kinds.values();
-        findings.any(|finding| finding.example.group() == difference.group())
+    fn examples(&self, group: Group) -> impl Iterator<Item = &Difference> {
+        let examples = self.kinds.values().map(|finding| &finding.example);
+        examples.filter(move |example| example.group() == group)
+    }
+
+    /// Takes the difference of a group that is least like its known kinds, since that may have
+    /// another cause. Of several it takes the shortest, which is the cheapest to reduce.
+    fn take_next(&self, alike: &mut Vec<Difference>) -> Option<Difference> {
+        let known: Features = self
+            .examples(alike.first()?.group())
+            .flat_map(|example| example.case.features.clone())
+            .collect();
+        let index: usize = (0..alike.len()).min_by_key(|&index| {
+            let Difference { case, moves, .. } = &alike[index];
+            (case.features.intersection(&known).count(), moves.len())
+        })?;
+        Some(alike.swap_remove(index))
     }
 
     /// Counts the difference if its kind is accepted or known.
@@ -183,10 +197,9 @@ impl<'a> Search<'a> {
         self.attempt(case, pace).await.difference(symptom)
     }
 
-    /// The shortest come first: they are the cheapest to reduce, and may explain the others.
     async fn examine_all(&self, mut alike: Vec<Difference>, has_time: &impl Fn() -> bool) {
-        alike.sort_by_key(|difference| difference.moves.len());
-        for difference in alike {
+        let next = || self.findings.borrow().take_next(&mut alike);
+        for difference in std::iter::from_fn(next) {
             if self.examine(difference, has_time).await {
                 self.findings.borrow_mut().unexamined -= 1;
             }
@@ -197,7 +210,8 @@ impl<'a> Search<'a> {
     async fn examine(&self, first: Difference, has_time: &impl Fn() -> bool) -> bool {
         let symptom: &Kind = &first.symptom;
         // Without a reduction, a second example of a group would only be noise.
-        let is_noise = || !has_time() && self.findings.borrow().has_one_like(&first);
+        let has_example = || self.findings.borrow().examples(first.group()).count() > 0;
+        let is_noise = || !has_time() && has_example();
         if self.findings.borrow_mut().absorb(&first) {
             return true;
         } else if self.stop.get() || self.findings.borrow().kinds.len() >= KINDS_MAX || is_noise() {
