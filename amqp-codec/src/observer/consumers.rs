@@ -44,6 +44,18 @@ struct Consumer {
     since: Option<u64>,
     /// It has at least this many unsettled deliveries.
     held: u64,
+    /// How many consumes with its tag wait for their consume-ok.
+    replies_due: u64,
+    status: Status,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Status {
+    Known,
+    /// Only an ack has shown it. It may be an unnamed consumer whose consume-ok is still to come.
+    Inferred,
+    /// It has ended long ago, and is kept so that its consume-ok names no other consumer.
+    Expired,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -89,11 +101,13 @@ impl Consumers {
         self.limits.keys().next_back().copied()
     }
 
-    pub(super) fn consume(&mut self, tag: &ShortStr<'_>, source: Source) {
+    pub(super) fn consume(&mut self, tag: &ShortStr<'_>, source: Source, no_wait: bool) {
         let mut consumer = Consumer {
             source,
             since: self.last_qos(),
             held: 0,
+            replies_due: u64::from(!no_wait),
+            status: Status::Known,
         };
         if tag.is_empty() {
             return self.unnamed.push_back(consumer);
@@ -102,6 +116,7 @@ impl Consumers {
         if let Some(earlier) = self.by_tag.get(&tag) {
             // RabbitMQ credits the settlements for the earlier consumer to this one.
             consumer.since = None;
+            consumer.replies_due = consumer.replies_due.saturating_add(earlier.replies_due);
             let may_overlap: bool = !self.ended.contains(&(tag.clone(), true));
             if may_overlap && earlier.source.state != consumer.source.state {
                 consumer.source = Source::UNKNOWN;
@@ -112,7 +127,21 @@ impl Consumers {
     }
 
     pub(super) fn consume_ok(&mut self, tag: &ShortStr<'_>) {
-        if !self.by_tag.contains_key(tag.as_bytes())
+        self.name_next(tag);
+        let Some(consumer) = self.by_tag.get_mut(tag.as_bytes()) else {
+            return;
+        };
+        // RabbitMQ can send consume-ok twice.
+        consumer.replies_due = consumer.replies_due.saturating_sub(1);
+        if consumer.replies_due == 0 && consumer.status == Status::Expired {
+            self.by_tag.remove(tag.as_bytes());
+        }
+    }
+
+    /// Gives the tag to the oldest unnamed consumer, unless a known consumer has it.
+    fn name_next(&mut self, tag: &ShortStr<'_>) {
+        let owner: Option<&Consumer> = self.by_tag.get(tag.as_bytes());
+        if owner.is_none_or(|owner| owner.status == Status::Inferred)
             && let Some(consumer) = self.unnamed.pop_front()
         {
             self.by_tag.insert(tag.clone().into_owned(), consumer);
@@ -122,7 +151,7 @@ impl Consumers {
     pub(super) fn source(&mut self, tag: &Tag) -> Option<Source> {
         // A stream can deliver before its consume-ok.
         if !self.is_incomplete {
-            self.consume_ok(tag);
+            self.name_next(tag);
         }
         match self.by_tag.get(tag) {
             Some(consumer) => Some(consumer.source.clone()),
@@ -139,6 +168,8 @@ impl Consumers {
             },
             since: None,
             held: 0,
+            replies_due: 0,
+            status: Status::Inferred,
         });
     }
 
@@ -148,12 +179,18 @@ impl Consumers {
         };
         // After a consumer timeout, RabbitMQ 4.3 requeues the deliveries and sends more.
         consumer.since = None;
+        if consumer.status == Status::Expired {
+            consumer.status = Status::Known;
+        }
         self.ended.retain(|(ended, _)| ended != tag);
         self.ended.push_back((tag.clone().into_owned(), false));
         if self.ended.len() > ENDED_MAX
             && let Some((oldest, _)) = self.ended.pop_front()
         {
-            self.by_tag.remove(&oldest);
+            match self.by_tag.get_mut(&oldest) {
+                Some(consumer) if consumer.replies_due > 0 => consumer.status = Status::Expired,
+                Some(_) | None => _ = self.by_tag.remove(&oldest),
+            }
             self.is_incomplete = true;
         }
     }

@@ -105,11 +105,7 @@ impl Channel {
                 self.consumers
                     .cancel(wire, Side::Server, self.consumers.pick(which), true);
             }
-            // The observer could forget a consumer whose consume-ok is still due, and would then
-            // take that reply for the one that names another consumer.
-            Step::Churn(count) if self.closed_by.is_none() && self.owed.is_empty() => {
-                self.consumers.churn(wire, count);
-            }
+            Step::Churn(count) if self.closed_by.is_none() => self.consumers.churn(wire, count),
             _ => {}
         }
     }
@@ -208,8 +204,10 @@ impl Channel {
         }
         match owed {
             Owed::Method(method) => {
-                if let Method::BasicCancelOk(ok) = &method {
-                    self.consumers.cancel_ok(&ok.consumer_tag);
+                match &method {
+                    Method::BasicConsumeOk(ok) => self.consumers.consume_ok(&ok.consumer_tag),
+                    Method::BasicCancelOk(ok) => self.consumers.cancel_ok(&ok.consumer_tag),
+                    _ => {}
                 }
                 wire.method(Side::Server, method);
             }

@@ -22,6 +22,10 @@ pub(super) struct Consumers {
     all: Vec<Consumer>,
     /// The cancelled ones, the oldest first, and whether their cancel-ok has come.
     ended: Vec<(Name, bool)>,
+    /// The tag in each consume-ok that is due.
+    due: Vec<Name>,
+    /// The ended consumers that are only kept until then.
+    expired: Vec<Name>,
     /// The count of each basic.qos.
     prefetches: Vec<u16>,
     last_serial: usize,
@@ -91,7 +95,20 @@ impl Consumers {
         }
         let consumer_tag: Name = tag.unwrap_or_else(|| self.new_tag());
         self.add(&consumer_tag, Source::new(queue, no_ack));
+        self.due.extend((!no_wait).then(|| consumer_tag.clone()));
         (!no_wait).then(|| basic::ConsumeOk { consumer_tag }.into())
+    }
+
+    /// Replies come in the order of their requests.
+    pub(super) fn consume_ok(&mut self, tag: &Name) {
+        assert_eq!(self.due.remove(0), *tag);
+        self.forget_expired();
+    }
+
+    fn forget_expired(&mut self) {
+        for tag in self.expired.extract_if(.., |tag| !self.due.contains(tag)) {
+            self.all.retain(|consumer| consumer.tag != tag);
+        }
     }
 
     fn new_tag(&mut self) -> Name {
@@ -102,6 +119,7 @@ impl Consumers {
     fn add(&mut self, tag: &Name, source: Source) {
         let has_ended: bool = self.ended.contains(&(tag.clone(), true));
         self.ended.retain(|(ended, _)| ended != tag);
+        self.expired.retain(|expired| expired != tag);
         // With a tag that is used again, a delivery may be for either consumer.
         if let Some(earlier) = self.find(tag) {
             let is_clear: bool = has_ended || earlier.source.state == source.state;
@@ -151,11 +169,13 @@ impl Consumers {
         if let Some(consumer) = self.find(&tag) {
             consumer.limit = None;
             self.ended.retain(|(ended, _)| *ended != tag);
+            self.expired.retain(|expired| *expired != tag);
             self.ended.push((tag.clone(), false));
         }
         if self.ended.len() > ENDED_MAX {
             let (oldest, _) = self.ended.remove(0);
-            self.all.retain(|consumer| consumer.tag != oldest);
+            self.expired.push(oldest);
+            self.forget_expired();
             self.is_incomplete = true;
         }
         (!no_wait).then(|| basic::CancelOk { consumer_tag: tag }.into())

@@ -32,7 +32,7 @@ impl Channel {
                 let source = Source::new(&consume.queue, consume.no_ack);
                 self.deliveries
                     .consumers
-                    .consume(&consume.consumer_tag, source);
+                    .consume(&consume.consumer_tag, source, consume.no_wait);
             }
             Method::BasicCancel(cancel) => self.deliveries.consumers.cancel(&cancel.consumer_tag),
             Method::BasicGet(get) => self

@@ -53,7 +53,7 @@ fn only_what_is_open_is_kept() {
     for n in 1..=1000 {
         play(
             &mut observer,
-            &format!("publish A mandatory, <ack {n}, qos 5, consume C{n}"),
+            &format!("publish A mandatory, <ack {n}, qos 5, consume C{n}, <consume-ok C{n}"),
         );
         play(
             &mut observer,
@@ -64,6 +64,39 @@ fn only_what_is_open_is_kept() {
     assert_eq!(observer.entries(), 1 + 1 + 64);
     play(&mut observer, "close, <close-ok");
     assert_eq!(observer.entries(), 0);
+}
+
+/// Starts and cancels as many consumers as the observer remembers.
+fn end_64_consumers(observer: &mut Observer) {
+    for n in 0..64 {
+        play(observer, &format!("consume C{n} no-wait, cancel C{n}"));
+    }
+}
+
+#[test]
+fn the_consume_ok_of_a_long_ended_consumer_names_no_other() {
+    let mut observer = opened();
+    play(&mut observer, "consume A, cancel A");
+    end_64_consumers(&mut observer);
+    let script = "consume no-ack, <consume-ok A, <consume-ok B, <deliver 1 B, <deliver 2 A, end";
+    let events = play(&mut observer.clone(), script);
+    assert_eq!(describe(&events), "d1 NoAck, d2 Unknown");
+    // The consumer is kept only until its reply.
+    play(&mut observer, "<consume-ok A");
+    assert_eq!(observer.entries(), 1 + 64);
+}
+
+#[test]
+fn a_consumer_that_is_acked_before_its_consume_ok_leaves_the_next_reply_to_the_next() {
+    let mut observer = opened();
+    play(&mut observer, "consume A no-wait, cancel A");
+    end_64_consumers(&mut observer);
+    play(&mut observer, "consume, <deliver 1 B, ack 1, <consume-ok B");
+    let events = play(
+        &mut observer,
+        "consume no-ack, <consume-ok D, <deliver 2 D, end",
+    );
+    assert_eq!(describe(&events), "d2 NoAck");
 }
 
 #[test]
