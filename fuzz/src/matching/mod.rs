@@ -16,7 +16,7 @@ pub fn matching(data: &[u8]) {
 
 fn check_choices(choices: &mut Unstructured<'_>) -> Result<()> {
     if choices.arbitrary()? {
-        let (pattern, key) = (similar::key(choices)?, similar::key(choices)?);
+        let (pattern, key) = similar::pattern_and_key(choices)?;
         let expected: bool = topic_matches(&words(&pattern), &words(&key));
         assert_eq!(
             routing::topic_matches(&pattern, &key),

@@ -25,13 +25,31 @@ const FLOATS: [f64; 6] = [0.0, 1.0, -0.0, 0.1, f64::NAN, f64::INFINITY];
 const MAX_ENTRIES: u8 = 40;
 const MAX_DEPTH: u8 = 3;
 
-/// A routing key, or the pattern of a binding.
-pub(super) fn key(choices: &mut Unstructured<'_>) -> Result<String> {
+/// The pattern of a binding, and a routing key that matches it but for a few changes.
+pub(super) fn pattern_and_key(choices: &mut Unstructured<'_>) -> Result<(String, String)> {
     let count: u8 = choices.int_in_range(0..=9)?;
-    let words: Result<Vec<&str>> = (0..count)
+    let pattern: Vec<&str> = words(count, choices)?;
+    let mut key: Vec<&str> = Vec::new();
+    for word in &pattern {
+        match *word {
+            "*" => key.extend(words(1, choices)?),
+            "#" => key.extend(words(choices.int_in_range(0..=3)?, choices)?),
+            word => key.push(word),
+        }
+    }
+    for _ in 0..choices.int_in_range(0..=3)? {
+        let new: &str = choices.choose(&WORDS)?;
+        if let Some(word) = change_list(&mut key, new, choices)? {
+            *word = new;
+        }
+    }
+    Ok((pattern.join("."), key.join(".")))
+}
+
+fn words(count: u8, choices: &mut Unstructured<'_>) -> Result<Vec<&'static str>> {
+    (0..count)
         .map(|_| choices.choose(&WORDS).copied())
-        .collect();
-    Ok(words?.join("."))
+        .collect()
 }
 
 /// A table, and a copy of it after a few changes.
