@@ -37,6 +37,7 @@ fn main() -> Done {
     edges::all()?;
     payloads(&streams)?;
     conversations()?;
+    sessions()?;
     certificates()?;
     for (name, input) in differences::all()? {
         seed("differential", &name.replace(' ', "-"), &[&input])?;
@@ -88,6 +89,40 @@ fn conversations() -> Done {
         }
     }
     Ok(())
+}
+
+/// Sessions for the model of `connection`: long random ones, and some at the sizes at which the
+/// client changes its method.
+fn sessions() -> Done {
+    // Each of the nine themes with each of the three brokers.
+    for number in 0..27 {
+        let choices: Vec<u8> = conversation::seed(number.into());
+        let setup: [u8; 2] = [number / 3, choices[0] & !3 | (number % 3)];
+        seed(
+            "connection",
+            &format!("model-random-{number}"),
+            &[b"<model>", &setup, &choices[1..603]],
+        )?;
+    }
+    let session = |name: &str, setup: [u8; 4], steps: &[&[u8]]| {
+        seed("connection", name, &[b"<model>", &setup, &steps.concat()])
+    };
+    // Each step has three bytes. These repeat the last step, or the last two, many times.
+    let (repeat_one, repeat_two): (&[u8], &[u8]) = (&[255, 0, 255], &[255, 1, 255]);
+    // Over 1,024 acks wait for one write.
+    let (deliver, ack): (&[u8], &[u8]) = (&[0, 0, 0], &[3, 0, 0]);
+    let steps: [&[u8]; 6] = [deliver, ack, deliver, repeat_one, ack, repeat_one];
+    session("model-many-acks", [2, 255, 255, 16], &steps)?;
+    // One publish stays unconfirmed while many others are acked. Then it is returned and nacked.
+    let (publish, ack_last): (&[u8], &[u8]) = (&[0, 0, 1], &[3, 128, 0]);
+    let (give_back, nack): (&[u8], &[u8]) = (&[5, 0, 0], &[3, 0, 4]);
+    let steps: [&[u8]; 6] = [publish, publish, ack_last, repeat_two, give_back, nack];
+    session("model-old-publish", [0, 2, 0, 0], &steps)?;
+    // One delivery stays unsettled while many others are acked, and those acks are rolled back.
+    let (ack_last, ack_all): (&[u8], &[u8]) = (&[4, 128, 0], &[4, 128, 24]);
+    let rollback: &[u8] = &[9, 0, 0, 10, 0, 0];
+    let steps: [&[u8]; 6] = [deliver, deliver, ack_last, repeat_two, rollback, ack_all];
+    session("model-old-delivery", [4, 2, 0, 16], &steps)
 }
 
 /// What RabbitMQ and the client said to each other: see the example `record` of `amqp-tests`.

@@ -2,6 +2,7 @@
 //! time.
 
 mod accounts;
+mod exact;
 mod server;
 mod steps;
 mod user;
@@ -29,7 +30,12 @@ use crate::watch::Watch;
 /// Whatever user and server do, each publish has one outcome, each request its own answer, and each channel one end.
 /// Frames are in a valid order, nothing loops forever, and memory is limited by the bytes that were sent.
 /// If nothing disturbs a generated conversation, the client accepts it, or answers its violation with the right code.
+///
+/// An input that begins with `<model>` has tamer steps, whose exact results a model knows.
 pub fn connection(data: &[u8]) {
+    if let Some(data) = data.strip_prefix(exact::PREFIX) {
+        return exact::session(data);
+    }
     let closes_crossed: bool = play(data, PROMPT_BROKER);
     // With RabbitMQ, crossing closes take a channel through further states.
     if closes_crossed {
