@@ -39,8 +39,8 @@ fn is_near(delivery_count: u64, facts: QueueFacts) -> bool {
     delivery_count >= (limit / 2).max(1)
 }
 
-/// Whether to report a high count. A classic queue counts nothing, but a message in it can have a
-/// count from the quorum queue out of which it was forwarded.
+/// Whether a high count can mean that a message is near its limit. A classic queue counts nothing,
+/// but a message in it can have a count from the quorum queue out of which it was forwarded.
 fn may_have_limit(facts: QueueFacts) -> bool {
     let is_classic: bool = facts.is_declared && facts.queue_type == Some(QueueType::Classic);
     !is_classic || facts.delivery_limit.is_some()

@@ -39,7 +39,8 @@ const MAX_PASSES: usize = 8;
 /// through, put every failure that is not [`Invalid`](FailureReason::Invalid) into a new batch of
 /// the same client, until none is left. That takes about six batches, because each sends fewer
 /// messages along with the refused one. The order is then lost, and a message can arrive once for
-/// each batch. If all failures go to one exchange that is missing or forbidden, they keep their order.
+/// each batch. If all failures go to one exchange that is missing or forbidden, they keep their
+/// order, unless they have already failed together with a refused message.
 ///
 /// **To repeat a list from its first failure on, use the batch of an ordered publisher.** It finds
 /// the refused message by itself, and stores none behind it, though earlier ones can arrive again.
