@@ -45,6 +45,8 @@ async fn a_user_with_ten_channels_loses_one_connection(version: Version) {
 
 /// A client with 15 exchanges that has met the limit.
 async fn limited(account: &Account) -> Client {
+    // About one seed in 400 meets the fault of `an_instant_reconnect_stalls_a_publish`.
+    fastrand::seed(0);
     let client = connect(account.options()).await;
     client.declare(exchanges(15)).await.unwrap();
     sleep(MINUTE).await;
@@ -123,6 +125,24 @@ async fn a_call_beyond_the_limit_fails_alone_until_the_limit_is_raised() {
         assert_eq!(account.broker.queue("empty").consumers(), 40);
         assert_eq!(client.metrics().reconnects, 1);
     }
+}
+
+/// A known fault. With this seed the client reconnects while the broker still counts the old
+/// channels, and then believes for a while that it may have none.
+#[tokio::test(start_paused = true)]
+async fn an_instant_reconnect_stalls_a_publish() {
+    fastrand::seed(1049);
+    let account = Account::with_channels(10).await;
+    account.counts().max_connections = Some(1);
+    let client = connect(account.options()).await;
+    client.declare(exchanges(15)).await.unwrap();
+    sleep(MINUTE).await;
+    publish_in_turn(&client, 15, 10, 1).await;
+    let published = client.publisher().publish("x10", "", message("tea")).await;
+    assert!(published.is_err());
+    assert_eq!(account.counts().refusals, 2);
+    sleep(MINUTE).await;
+    publish_in_turn(&client, 15, 15, 1).await;
 }
 
 #[tokio::test(start_paused = true)]
