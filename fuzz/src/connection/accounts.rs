@@ -310,14 +310,7 @@ impl Accounts {
             .iter()
             .filter(|publish| publish.channel == id);
         let publish = published.nth(nth).expect("as many were published");
-        let publication = &publish.publication;
-        assert_eq!(message.publish.exchange, publication.exchange);
-        assert_eq!(message.publish.routing_key, publication.routing_key);
-        assert_eq!(
-            message.publish.mandatory,
-            publication.message.is_mandatory()
-        );
-        assert_eq!(message.body, publication.message.body());
+        message.assert_is(&publish.publication);
     }
 
     // ----- requests -----

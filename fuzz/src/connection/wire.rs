@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use amqp_client::Publication;
 use amqp_client::proto;
 use amqp_codec::frame::FRAME_MIN_SIZE;
 use amqp_codec::{
@@ -44,6 +45,15 @@ pub(super) struct Received {
     pub(super) publish: basic::Publish<'static>,
     pub(super) properties: basic::Properties<'static>,
     pub(super) body: Bytes,
+}
+
+impl Received {
+    pub(super) fn assert_is(&self, publication: &Publication) {
+        assert_eq!(self.publish.exchange, publication.exchange);
+        assert_eq!(self.publish.routing_key, publication.routing_key);
+        assert_eq!(self.publish.mandatory, publication.message.is_mandatory());
+        assert_eq!(self.body, publication.message.body());
+    }
 }
 
 #[derive(Default)]

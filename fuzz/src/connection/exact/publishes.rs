@@ -133,13 +133,7 @@ impl Channel {
             publication,
             calls_before,
         } = made.expect("the user has published it");
-        assert_eq!(message.publish.exchange, publication.exchange);
-        assert_eq!(message.publish.routing_key, publication.routing_key);
-        assert_eq!(
-            message.publish.mandatory,
-            publication.message.is_mandatory()
-        );
-        assert_eq!(message.body, publication.message.body());
+        message.assert_is(publication);
         // A close does not wait for the requests.
         let is_in_turn: bool = *calls_before == self.calls_read || self.life != Life::Open;
         assert!(is_in_turn, "{publication:?} has overtaken a request");
