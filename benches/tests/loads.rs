@@ -70,6 +70,16 @@ fn every_client_has_every_message_taken() {
     }
 }
 
+#[cfg(feature = "peers")]
+#[test]
+fn the_loop_on_a_channel_has_every_message_taken() {
+    let broker = NullBroker::start(Config::default()).unwrap();
+    let program = env!("CARGO_BIN_EXE_load-client");
+    let args = "confirmed --channel --new-bodies --warm-up 30";
+    run(program, broker.address(), args, 2_000).unwrap();
+    assert_eq!(broker.published(), 2_030);
+}
+
 #[test]
 fn a_whole_life_has_no_warm_up() {
     let broker = NullBroker::start(Config::default()).unwrap();

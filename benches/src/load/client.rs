@@ -1,13 +1,14 @@
-//! The loads with `Client`, written as the README shows.
+//! The loads with `Client`, and the loop on a `ConfirmChannel`, written as the README shows.
 
 use std::sync::Arc;
 
 use amqp_client::client::Delivery;
 use amqp_client::codec::ShortStr;
-use amqp_client::{Client, Consume, Message, Publisher};
+use amqp_client::{Client, Confirm, Connection, Consume, Message, Publisher};
 
-use super::amqp_client::connect_options;
-use super::publishing::{self, Publish};
+use super::amqp_client::{self as bare, connect_options};
+use super::messages::standard;
+use super::publishing::{self, Pipeline, Publish};
 use super::{Failure, Meter, Options, Work};
 use crate::workload::{ATTEMPT_HEADER, CONTENT_TYPE, Contents, Ids, Kind};
 
@@ -18,6 +19,9 @@ use crate::workload::{ATTEMPT_HEADER, CONTENT_TYPE, Contents, Ids, Kind};
 pub async fn run(options: &'static Options, meter: &'static Meter) -> Result<(), Failure> {
     if options.message != Kind::Standard || options.ack_every != 1 {
         return options.not_done();
+    }
+    if options.channel {
+        return publish_on_channel(options, meter).await;
     }
     let client = Client::connect(connect_options(options)?).await?;
     match options.work {
@@ -54,6 +58,24 @@ pub async fn run(options: &'static Options, meter: &'static Meter) -> Result<(),
         Work::Unconfirmed | Work::Fill => return options.not_done(),
     }
     Ok(client.close().await?)
+}
+
+/// The same loop as that of the peers.
+async fn publish_on_channel(options: &Options, meter: &'static Meter) -> Result<(), Failure> {
+    if options.work != Work::Confirmed {
+        return options.not_done();
+    }
+    let connection = Connection::open(connect_options(options)?).await?;
+    let channel = connection.open_channel().await?.confirm_select().await?;
+    let messages: Contents = options.contents();
+    let mut pipeline = Pipeline::new(options, meter);
+    while let Some(number) = pipeline.next().await? {
+        let (key, body) = messages.get(number);
+        let message: Message = standard(Message::new(body), &Ids::of(number));
+        let confirm: Confirm = channel.publish("", key, message).await?;
+        pipeline.push(number, async { bare::check(confirm.await) });
+    }
+    Ok(connection.close().await?)
 }
 
 struct Orders {

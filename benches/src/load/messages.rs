@@ -48,7 +48,7 @@ impl Messages {
 }
 
 #[inline]
-fn standard(message: Message, id: &[u8]) -> Message {
+pub(super) fn standard(message: Message, id: &[u8]) -> Message {
     message
         .persistent()
         .mandatory()

@@ -55,6 +55,13 @@ pub struct Options {
     /// channel of amqp-client.
     #[arg(long)]
     pub futures: bool,
+    /// Publish in a loop on a `ConfirmChannel`, in place of a `Publisher`. Only for `load-client`.
+    #[arg(long)]
+    pub channel: bool,
+    /// Keep each body until its confirm, as a program must that may send it again. Only for
+    /// bunny-rs.
+    #[arg(long)]
+    pub keep_bodies: bool,
     /// Install a recorder for metrics, as a service does. Only for the `Publisher` of amqp-client.
     #[arg(long)]
     pub metrics: bool,

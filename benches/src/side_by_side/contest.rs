@@ -281,6 +281,7 @@ mod tests {
             rounds: 6,
             percent: 100,
             only: String::new(),
+            beside: None,
             commit: None,
         };
         (contest, context)

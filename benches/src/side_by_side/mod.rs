@@ -58,6 +58,10 @@ pub struct Options {
     /// Of the main benchmark, measure only the works whose names contain this text, for a quick look.
     #[arg(long)]
     pub only: Option<String>,
+    /// In the main benchmark, also measure this other build of `load-client`, such as that of the
+    /// last release. Its figures go to the terminal and the raw data, but not to the pages.
+    #[arg(long, value_name = "PROGRAM")]
+    pub beside: Option<PathBuf>,
     /// Measure nothing: start the brokers, print how a load reaches them, and wait for a line of input or its end.
     #[arg(long)]
     pub serve: bool,
@@ -114,6 +118,7 @@ struct Context {
     rounds: usize,
     percent: u64,
     only: String,
+    beside: Option<PathBuf>,
     /// As it was when the run began.
     commit: Option<Commit>,
 }
@@ -135,6 +140,7 @@ pub fn run(options: &Options) -> Result<bool, Failure> {
         rounds: options.rounds,
         percent: options.percent,
         only: options.only.clone().unwrap_or_default(),
+        beside: options.beside.clone(),
         commit: Commit::current(),
     };
     if options.serve {
@@ -199,6 +205,9 @@ fn run_part(
     }
     measured.targets = floors.check(part, &context.only, &measured.rows);
     println!("{}\n", table::floors(&measured.targets));
+    if context.beside.is_some() {
+        println!("{}\n", table::beside(&measured.rows));
+    }
     let holds: bool = measured.targets.iter().all(|target| target.reached);
     let results = Results::new(part, context, measured)?;
     report::write_data(&options.data_directory(), &results)?;

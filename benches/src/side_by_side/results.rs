@@ -16,6 +16,14 @@ use crate::load::Failure;
 pub(super) const OURS: &str = "amqp-client";
 /// The baseline of the clients.
 pub(super) const SOCKET: &str = "blocking socket";
+/// Our client in the loop in which the peers publish.
+pub(super) const OUR_LOOP: &str = "amqp-client, a loop on a `ConfirmChannel`";
+/// The peer that is cheapest at publishing.
+pub(super) const BUNNY: &str = "bunny-rs";
+/// That peer, where its loop does the work of a `Publisher`.
+pub(super) const BUNNY_KEEPING: &str = "bunny-rs, keeping each body";
+/// The program of `--beside`.
+pub(super) const OTHER_BUILD: &str = "amqp-client, the other build";
 
 /// What a part says, and of when and where it says so.
 #[derive(Debug, Clone, Serialize)]
@@ -143,9 +151,11 @@ impl Row {
         self.finished > self.unfinished.len()
     }
 
-    /// Whether it is neither ours nor a baseline.
+    /// Whether it is another project's, in its cheapest program.
     pub(super) fn is_peer(&self) -> bool {
-        !self.is_ours() && self.client != SOCKET && self.client != Coder::Copy.name()
+        let is_baseline = self.client == SOCKET || self.client == Coder::Copy.name();
+        let is_variant = [OUR_LOOP, BUNNY_KEEPING, OTHER_BUILD].contains(&self.client.as_str());
+        !self.is_ours() && !is_baseline && !is_variant
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::floors::Target;
 use super::lead::{Lead, Standing, Time};
-use super::results::{Row, SOCKET};
+use super::results::{BUNNY, BUNNY_KEEPING, OTHER_BUILD, OUR_LOOP, OURS, Row, SOCKET};
 use super::spread::{Spread, grouped, short};
 
 /// A column: its title, and what stands in it.
@@ -68,9 +68,7 @@ pub(super) fn summary(rows: &[Row]) -> String {
             let time: String = short(lead.peer_time.median);
             Some(format!("{} {time}", lead.peer.client))
         }),
-        ("blocking socket, CPU µs", |rows| {
-            median(rows.iter().find(|row| row.client == SOCKET)?.cpu_ns, 1e-3)
-        }),
+        ("blocking socket, CPU µs", |rows| cpu_time(rows, SOCKET)),
         ("lead in CPU time", |rows| {
             Some(Time::Cpu.lead(rows)?.ratio.to_string())
         }),
@@ -100,6 +98,57 @@ pub(super) fn summary(rows: &[Row]) -> String {
     ];
     let works: Vec<&[Row]> = Row::by_work(rows).collect();
     render(&columns, &works)
+}
+
+/// A line for each work in which both we and bunny-rs publish in two ways.
+pub(super) fn like_for_like(rows: &[Row]) -> String {
+    let columns: [Column<'_, &[Row]>; 6] = [
+        ("work", |rows| Some(rows[0].work.clone())),
+        ("bunny-rs, a loop", |rows| cpu_time(rows, BUNNY)),
+        ("our `ConfirmChannel`, a loop", |rows| {
+            cpu_time(rows, OUR_LOOP)
+        }),
+        ("bunny-rs, a loop that keeps each body", |rows| {
+            cpu_time(rows, BUNNY_KEEPING)
+        }),
+        ("our `Publisher`", |rows| cpu_time(rows, OURS)),
+        ("lead", |rows| cpu_lead(rows, BUNNY_KEEPING)),
+    ];
+    render(&columns, &works_of(rows, BUNNY_KEEPING))
+}
+
+/// How we compare with the program of `--beside`, for the terminal.
+pub(super) fn beside(rows: &[Row]) -> String {
+    let columns: [Column<'_, &[Row]>; 4] = [
+        ("work", |rows| Some(rows[0].work.clone())),
+        ("this build, CPU µs", |rows| cpu_time(rows, OURS)),
+        ("the other build", |rows| cpu_time(rows, OTHER_BUILD)),
+        ("lead", |rows| cpu_lead(rows, OTHER_BUILD)),
+    ];
+    render(&columns, &works_of(rows, OTHER_BUILD))
+}
+
+/// The rows of each work in which this client took part.
+fn works_of<'r>(rows: &'r [Row], client: &str) -> Vec<&'r [Row]> {
+    let works = Row::by_work(rows).filter(|rows| row_of(rows, client).is_some());
+    works.collect()
+}
+
+fn row_of<'r>(rows: &'r [Row], client: &str) -> Option<&'r Row> {
+    rows.iter().find(|row| row.client == client)
+}
+
+fn cpu_time(rows: &[Row], client: &str) -> Option<String> {
+    median(row_of(rows, client)?.cpu_ns, 1e-3)
+}
+
+fn cpu_lead(rows: &[Row], client: &str) -> Option<String> {
+    let row: &Row = row_of(rows, client)?;
+    let ratio: Spread = row.cpu_ratio?;
+    Some(match row.cpu_standing {
+        Some(standing) => format!("{ratio}, {}", standing.word()),
+        None => ratio.to_string(),
+    })
 }
 
 /// The columns of [`details`], each with its meaning.

@@ -4,6 +4,7 @@ use bunny_rs::{
     BasicProperties, Channel, Connection, ConnectionError, ConsumeOptions, Consumer, Delivery,
     FieldValue, PublishOptions,
 };
+use bytes::Bytes;
 use tokio::sync::{Mutex, SetOnce};
 
 use amqp_benches::load::publishing::{self, Publish};
@@ -38,6 +39,7 @@ async fn confirmed(
     let orders: &Orders = Box::leak(Box::new(Orders {
         channel: Mutex::new(channel),
         messages: options.contents(),
+        keeps_bodies: options.keep_bodies,
     }));
     if options.work == Work::Confirmed {
         // One task takes the lock once.
@@ -56,6 +58,7 @@ async fn confirmed(
 struct Orders {
     channel: Mutex<Channel>,
     messages: Contents,
+    keeps_bodies: bool,
 }
 
 impl Orders {
@@ -75,7 +78,12 @@ impl Orders {
         };
         let confirm = channel.basic_publish("", key, &options, &body).await?;
         let confirm = confirm.ok_or("the channel has no confirms")?;
-        Ok(async { Ok(confirm.wait().await?) })
+        let kept: Option<Bytes> = self.keeps_bodies.then_some(body);
+        Ok(async {
+            confirm.wait().await?;
+            drop(kept);
+            Ok(())
+        })
     }
 }
 

@@ -2,17 +2,20 @@
 
 use amqp_client::QueueType;
 
-use super::{AMQPRS, CLIENT, CLOUDAMQP, Client, Job, LAPIN, NULL_BROKER, PEERS, RUN, SOCKET};
+use super::{
+    AMQPRS, CLIENT, CLOUDAMQP, Client, Job, LAPIN, LIKE_FOR_LIKE, NULL_BROKER, PEERS, RUN, SOCKET,
+};
 use crate::load::{Failure, Work};
 use crate::measure::Load;
 use crate::side_by_side::brokers::Brokers;
 use crate::side_by_side::contest::{Contest, Counts, Entry, Round};
-use crate::side_by_side::results::{Measured, Row};
+use crate::side_by_side::results::{Measured, OTHER_BUILD, Row};
 use crate::side_by_side::{Context, Part, lead, plot, table};
 use crate::workload::Report;
 
 const SMALL: usize = 256;
 const MEDIUM: usize = 2 << 10;
+const UPPER_MEDIUM: usize = 8 << 10;
 const LARGE: usize = 64 << 10;
 /// The messages that a short-lived process publishes.
 const MESSAGES_IN_LIFE: u64 = 100;
@@ -38,6 +41,7 @@ const TARGETS: &[Line] = &[
     (CLASSIC, SMALL, SUBSCRIPTION, 2_000),
     (CLASSIC, MEDIUM, AT_ONCE, 2_000),
     (CLASSIC, MEDIUM, SUBSCRIPTION, 2_000),
+    (CLASSIC, UPPER_MEDIUM, AT_ONCE, 2_000),
     (CLASSIC, LARGE, AT_ONCE, 1_000),
     (CLASSIC, LARGE, SUBSCRIPTION, 200),
     (CLASSIC, SMALL, SHORT_LIFE, 0),
@@ -74,7 +78,9 @@ pub(super) fn run(part: Part, context: &Context) -> Result<Measured, Failure> {
     for cell in cells(part).filter(|cell| cell.name().contains(&context.only)) {
         measured.rows.extend(cell.measure(context, &mut brokers)?);
     }
-    measured.notes = page(part, context.rounds, &measured.rows);
+    let mut shown: Vec<Row> = measured.rows.clone();
+    shown.retain(|row| row.client != OTHER_BUILD);
+    measured.notes = page(part, context.rounds, &shown);
     Ok(measured)
 }
 
@@ -117,6 +123,15 @@ fn page(part: Part, rounds: usize, rows: &[Row]) -> Vec<String> {
          with the least work, to show what the kernel and the broker allow."
     );
     let mut page: Vec<String> = vec![table::summary(rows), terms];
+    if part != Part::Tls {
+        page.push(
+            "The peers publish in a loop, and free a body once it is written. `Publisher` keeps it \
+             until its confirm, so that it can send it again. This table has both ways for both \
+             clients, in CPU µs. The lead is that of `Publisher` over the loop that keeps each body."
+                .into(),
+        );
+        page.push(table::like_for_like(rows));
+    }
     if part != Part::Live {
         page.push(NULL_BROKER.into());
     }
@@ -152,6 +167,30 @@ impl Cell {
         format!("{broker}, {size}{tls}: {}", self.program.2)
     }
 
+    fn entries(&self, context: &Context, job: &Job) -> Vec<Entry> {
+        let peers: &[Client] = if self.tls { &PEERS_WITH_TLS } else { &PEERS };
+        let variants: &[Client] = match job.work == Work::Confirmed && !self.tls {
+            true => &LIKE_FOR_LIKE,
+            false => &[],
+        };
+        let clients: Vec<Client> = [&[CLIENT], peers, variants, &[SOCKET]].concat();
+        let mut entries: Vec<Entry> = job.entries(context, &clients);
+        if let Some(program) = &context.beside {
+            let mut other: Entry = entries[0].clone();
+            other.name = OTHER_BUILD.into();
+            other.load.program = program.clone();
+            entries.insert(1, other);
+        }
+        if self.consumes() {
+            for entry in &mut entries {
+                // CloudAMQP's consumer stalls in most rounds on RabbitMQ, and each wait adds up.
+                let seconds: u64 = if entry.name == CLOUDAMQP.name { 1 } else { 2 };
+                entry.load.args.push(format!("--stall-seconds={seconds}"));
+            }
+        }
+        entries
+    }
+
     fn measure(&self, context: &Context, brokers: &mut Brokers) -> Result<Vec<Row>, Failure> {
         let (work, window, _) = self.program;
         let (address, mut args) = brokers.reach(self.queue, self.tls)?;
@@ -166,18 +205,9 @@ impl Cell {
             args,
             ..Job::new(work, address, self.size, count)
         };
-        let peers: &[Client] = if self.tls { &PEERS_WITH_TLS } else { &PEERS };
-        let mut entries: Vec<Entry> = job.entries(context, &[&[CLIENT], peers, &[SOCKET]].concat());
-        if self.consumes() {
-            for entry in &mut entries {
-                // CloudAMQP's consumer stalls in most rounds on RabbitMQ, and each wait adds up.
-                let seconds: u64 = if entry.name == CLOUDAMQP.name { 1 } else { 2 };
-                entry.load.args.push(format!("--stall-seconds={seconds}"));
-            }
-        }
         let contest = Contest {
             work: self.name(),
-            entries,
+            entries: self.entries(context, &job),
             least_time: RUN,
             // The depth of a queue changes what a message costs.
             counts: match self.queue {
@@ -218,8 +248,9 @@ impl Cell {
 
 /// One timed run. Only a peer may leave it unfinished.
 fn run_round(entry: &Entry) -> Result<Round, Failure> {
+    let is_this = |peer: &Client| entry.name.starts_with(peer.name);
     match entry.load.run(entry.count) {
-        Err(failure) if !PEERS.iter().any(|peer| peer.name == entry.name) => Err(failure),
+        Err(failure) if !PEERS.iter().any(is_this) => Err(failure),
         round => Ok(round),
     }
 }

@@ -38,6 +38,7 @@ pub(super) fn run(part: Part, context: &Context) -> Result<Measured, Failure> {
 struct Client {
     name: &'static str,
     program: &'static str,
+    option: Option<&'static str>,
 }
 
 const CLIENT: Client = Client::new(OURS, "load-client");
@@ -46,12 +47,18 @@ const AMQP_CLIENT: Client = Client::new(OURS, "load-amqp-client");
 const SOCKET: Client = Client::new(results::SOCKET, "load-socket");
 const RABBITMQ_C: Client = Client::new("rabbitmq-c", "load-rabbitmq-c");
 const AMQPRS: Client = Client::new("amqprs", "load-amqprs");
-const BUNNY: Client = Client::new("bunny-rs", "load-bunny");
+const BUNNY: Client = Client::new(results::BUNNY, "load-bunny");
 const CLOUDAMQP: Client = Client::new("CloudAMQP", "load-cloudamqp");
 const LAPIN: Client = Client::new("lapin", "load-lapin");
 
 /// The other clients in the main benchmark.
 const PEERS: [Client; 4] = [BUNNY, CLOUDAMQP, AMQPRS, LAPIN];
+
+/// With the loop of bunny-rs and `Publisher`, these make two pairs that each do the same work.
+const LIKE_FOR_LIKE: [Client; 2] = [
+    CLIENT.variant(results::OUR_LOOP, "--channel"),
+    BUNNY.variant(results::BUNNY_KEEPING, "--keep-bodies"),
+];
 
 /// The names of the clients in the main benchmark. Ours is the first.
 pub(super) fn clients() -> impl Iterator<Item = &'static str> {
@@ -60,7 +67,19 @@ pub(super) fn clients() -> impl Iterator<Item = &'static str> {
 
 impl Client {
     const fn new(name: &'static str, program: &'static str) -> Client {
-        Client { name, program }
+        Client {
+            name,
+            program,
+            option: None,
+        }
+    }
+
+    const fn variant(self, name: &'static str, option: &'static str) -> Client {
+        Client {
+            name,
+            option: Some(option),
+            ..self
+        }
     }
 }
 
@@ -101,6 +120,7 @@ impl Job {
             args.extend([option.to_owned(), value]);
         }
         args.extend(self.args.iter().cloned());
+        args.extend(client.option.map(String::from));
         Load {
             program: context.programs.path(client.program),
             args,
