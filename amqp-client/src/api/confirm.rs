@@ -5,6 +5,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
+use tokio::time::Instant;
+
 use crate::driver::{ChannelCore, Patience, PublishSpan, Yielding};
 use crate::message::Publication;
 use crate::outcome::Outcome;
@@ -58,10 +60,29 @@ impl Confirm {
         self
     }
 
-    /// Leaves it to the outcome to wake `waker`. Returns a waker that is due now.
+    /// Leaves it to the connection to wake `waker`: at the outcome, and at the latest at `until`.
+    /// Returns a waker that is due now.
     #[inline]
-    pub(crate) fn wake_at_outcome(&self, waker: Waker) -> Option<Waker> {
-        self.core().wake_at_outcome(self.seq, waker)
+    pub(crate) fn wake_by(&self, until: Instant, waker: Waker) -> Option<Waker> {
+        self.core().wake_by(self.seq, until, waker)
+    }
+
+    /// Completes the confirm if the publish is acked, and returns whether it is.
+    #[inline(always)]
+    pub(crate) fn poll_ack(&mut self, cx: &Context<'_>) -> Poll<bool> {
+        let core: &Arc<ChannelCore> = self.core();
+        // Its publish has been checked too, so every fourth confirm is enough.
+        if self.seq.0 & 3 == 0 {
+            ready!(
+                self.yielding
+                    .poll(cx, Patience::Reading, || Some(core.shared()))
+            );
+        }
+        let is_acked: bool = core.take_acked(self.seq);
+        if is_acked {
+            self.complete(&Outcome::Acked);
+        }
+        Poll::Ready(is_acked)
     }
 
     /// Ends the wait. Without an outcome, returns a copy of the message.
@@ -103,20 +124,11 @@ impl Future for Confirm {
     // Without `always`, the compiler would not inline this function, and each publish would cost 20 more instructions.
     #[inline(always)]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Outcome> {
-        let core: &Arc<ChannelCore> = self.core();
-        // Its publish has been checked too, so every fourth confirm is enough.
-        if self.seq.0 & 3 == 0 {
-            ready!(
-                self.yielding
-                    .poll(cx, Patience::Reading, || Some(core.shared()))
-            );
-        }
         // This is the fast path, because nearly every publish is acked.
-        if core.take_acked(self.seq) {
-            self.complete(&Outcome::Acked);
+        if ready!(self.poll_ack(cx)) {
             return Poll::Ready(Outcome::Acked);
         }
-        let polled = core.poll_outcome(self.seq, cx);
+        let polled = self.core().poll_outcome(self.seq, cx);
         if let Poll::Ready(outcome) = &polled {
             self.complete(outcome);
         }

@@ -130,8 +130,8 @@ impl Publish {
     }
 
     /// Returns the shared channel for the first attempt, if that need not wait for anything.
-    pub(super) fn ready_channel(&self, placement: Placement) -> Option<AttemptChannel> {
-        if placement.window.is_some() || !self.is_first_attempt() {
+    pub(super) fn ready_channel(&self) -> Option<AttemptChannel> {
+        if self.options.own_lane.is_some() || !self.is_first_attempt() {
             return None;
         }
         let lease: Opened<Lease> = self

@@ -11,7 +11,6 @@ use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::Instant;
 
 use super::publish::{AttemptChannel, Ending, Publish};
 use crate::api::Confirm;
@@ -68,7 +67,7 @@ impl Mailbox {
         }
     }
 
-    fn put(&self, reply: Reply) {
+    pub(super) fn put(&self, reply: Reply) {
         let (_, waker) = std::mem::replace(&mut *self.contents.lock(), (Some(reply), None));
         waker.into_iter().for_each(Waker::wake);
     }
@@ -92,15 +91,12 @@ impl Entrusted {
         self.reply(|publish| Reply::End(publish.end(result)));
     }
 
-    /// Gives the caller its confirm, and leaves it to the confirm to wake the caller. A second wake
-    /// would be a fifth of the CPU time of a large publish to a full socket.
+    /// Gives the caller its confirm, and leaves it to the connection to wake the caller. A second
+    /// wake would be a fifth of the CPU time of a large publish to a full socket.
     pub(super) fn hand_over(self, channel: AttemptChannel, confirm: Confirm) {
         let waker: Option<Waker> = self.mailbox.contents.lock().1.take();
-        // After the deadline, the caller's timer has fired already.
-        let due: Option<Waker> = match Instant::now() < self.attempts.until {
-            true => waker.and_then(|waker| confirm.wake_at_outcome(waker)),
-            false => waker,
-        };
+        let due: Option<Waker> =
+            waker.and_then(|waker| confirm.wake_by(self.attempts.until, waker));
         self.reply(|publish| Reply::Sent(publish, channel, confirm));
         due.into_iter().for_each(Waker::wake);
     }

@@ -45,9 +45,6 @@ impl Sender {
         entry: &Entry,
         placement: Placement,
     ) -> Result<AttemptChannel, Setback> {
-        if let Some(channel) = entry.publish.ready_channel(placement) {
-            return Ok(channel);
-        }
         let open = pin!(self.wait_for_channel(&entry.publish, placement));
         self.in_turn(entry, open).await
     }
@@ -88,11 +85,20 @@ impl Sender {
         {
             return Ok(confirm);
         }
+        self.wait_to_send(channel, entry).await
+    }
+
+    pub(super) async fn wait_to_send(
+        &self,
+        channel: &AttemptChannel,
+        entry: &Entry,
+    ) -> Result<Confirm, Setback> {
         let send = pin!(async { entry.publish.send(channel).await.map_err(Setback::NotSent) });
         self.in_turn(entry, send).await
     }
 
-    fn try_send(&self, channel: &AttemptChannel, entry: &mut Entry) -> Option<Confirm> {
+    #[inline]
+    pub(super) fn try_send(&self, channel: &AttemptChannel, entry: &mut Entry) -> Option<Confirm> {
         // A subscriber for traces must not run under the lock.
         let mut unwritten: Option<Unwritten> = self.unwritten.lock().take();
         let send = || entry.publish.try_send(channel, &mut unwritten);

@@ -10,10 +10,11 @@ use std::task::{Context, Poll};
 
 use parking_lot::Mutex;
 
-use super::publish::Placement;
+use super::publish::{AttemptChannel, Placement};
 use super::queue::{Entry, LaneKey, Queue};
 use super::round::Round;
-use super::sender::Sender;
+use super::sender::{Sender, Setback};
+use crate::api::Confirm;
 use crate::driver::Unwritten;
 
 /// tokio lets a task use 128 units of its budget in a row. If each publish took one, the lane would
@@ -52,26 +53,48 @@ async fn run(mut sender: Sender) {
 async fn send_all(sender: &Sender) {
     let mut taken: u64 = 0;
     while let Some(mut entry) = sender.queue.take_or_end(&sender.key) {
-        let placement: Placement = entry.publish.placement();
         if let Some(other) = sender.queue.other_lane(&sender.key, &entry.publish) {
             if let Some(entry) = sender.unless_expired(entry) {
                 enqueue(&sender.queue, other, entry);
             }
+        } else if !entry.is_withdrawn()
+            && let Some(channel) = entry.publish.ready_channel()
+        {
+            // Most publishes have waited only for their turn, and so await nothing here.
+            let sent: Result<Confirm, Setback> = match sender.try_send(&channel, &mut entry) {
+                Some(confirm) => Ok(confirm),
+                None => sender.wait_to_send(&channel, &entry).await,
+            };
+            pass_on(sender, entry, channel, sent);
         } else {
-            match sender.open(&entry, placement).await {
-                Ok(channel) if placement.window.is_some() => {
-                    Round::run(sender, &channel, placement, entry).await;
-                }
-                Ok(channel) => match sender.send(&channel, &mut entry).await {
-                    Ok(confirm) => entry.publish.hand_over(channel, confirm),
-                    Err(setback) => _ = sender.set_back(entry, setback),
-                },
-                Err(setback) => _ = sender.set_back(entry, setback),
-            }
+            open_and_send(sender, entry).await;
         }
         taken += 1;
         if taken.is_multiple_of(PUBLISHES_PER_BUDGET) {
             tokio::task::consume_budget().await;
         }
+    }
+}
+
+async fn open_and_send(sender: &Sender, mut entry: Entry) {
+    let placement: Placement = entry.publish.placement();
+    match sender.open(&entry, placement).await {
+        Ok(channel) if placement.window.is_some() => {
+            Round::run(sender, &channel, placement, entry).await;
+        }
+        Ok(channel) => {
+            let sent: Result<Confirm, Setback> = sender.send(&channel, &mut entry).await;
+            pass_on(sender, entry, channel, sent);
+        }
+        Err(setback) => _ = sender.set_back(entry, setback),
+    }
+}
+
+/// Ends the task's part in an attempt on a shared channel.
+#[inline]
+fn pass_on(sender: &Sender, entry: Entry, channel: AttemptChannel, sent: Result<Confirm, Setback>) {
+    match sent {
+        Ok(confirm) => entry.publish.hand_over(channel, confirm),
+        Err(setback) => _ = sender.set_back(entry, setback),
     }
 }

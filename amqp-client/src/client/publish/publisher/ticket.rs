@@ -4,6 +4,7 @@ use std::future::poll_fn;
 use std::panic::resume_unwind;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
 use tokio::time::Instant;
 use tracing::Span;
@@ -74,6 +75,27 @@ impl<'p> Ticket<'p> {
             return Err(publish.fail(reason));
         }
         Ok(Ticket::new(publisher, publish))
+    }
+
+    /// On a shared lane, waits for the first reply. Returns whether the publish has ended with an
+    /// ack; otherwise [`result`](Self::result) goes on. This wait needs no timer: the lane's task
+    /// keeps the deadline until it has sent the message, and the connection's task from then on.
+    pub(super) fn poll_ack(&mut self, cx: &Context<'_>) -> Poll<bool> {
+        if !matches!(self.key, LaneKey::Shared { .. }) {
+            return Poll::Ready(false);
+        }
+        let mut reply: Reply = ready!(self.mailbox.poll_reply(cx));
+        if let Reply::Sent(_, channel, confirm) = &mut reply
+            // An ack may have to end a quarantine.
+            && !self.publisher.client.connections.quarantine.has_messages()
+            && confirm.poll_ack(cx) == Poll::Ready(true)
+        {
+            channel.lease.note_success();
+            self.has_reply = true;
+        } else {
+            self.mailbox.put(reply);
+        }
+        Poll::Ready(self.has_reply)
     }
 
     /// Waits until the message is confirmed, the deadline passes, or another attempt would not
