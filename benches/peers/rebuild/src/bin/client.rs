@@ -1,11 +1,14 @@
 //! The README's program, for a broker at `AMQP_URL`.
 
-use std::{env, error::Error, sync::Arc, time::Duration};
+use std::{env, error::Error, sync::Arc};
 
 use amqp_client::prelude::*;
 
+static HANDLED: tokio::sync::Notify = tokio::sync::Notify::const_new();
+
 async fn handle(order: Arc<Delivery>) -> Result<(), std::str::Utf8Error> {
     println!("{}", std::str::from_utf8(order.body())?);
+    HANDLED.notify_one();
     Ok(())
 }
 
@@ -18,9 +21,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let order = Message::new("tea for two");
     client.publisher().publish("", "orders", order).await?;
 
-    let stop = tokio::time::sleep(Duration::from_secs(1));
     let worker = client.worker("orders").concurrency(20);
-    worker.run(handle, stop).await?;
+    worker.run(handle, HANDLED.notified()).await?;
     client.close().await?;
     Ok(())
 }
