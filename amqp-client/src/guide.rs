@@ -12,7 +12,7 @@
 //! | send a request to another service, and wait for the reply | [`requests`] |
 //! | survive lost connections, and stop without losing work | [`running`] |
 //! | run on a cluster, and see what the loss of a node does | [`clusters`] |
-//! | read the URI, the topology and tables from configuration | [`configuring`] |
+//! | set the URI and deadlines, and read a topology from configuration | [`configuring`] |
 //! | use TLS, certificates, passwords and tokens | [`security`] |
 //! | use metrics, alerts, health checks and logs | [`observing`] |
 //! | test handlers and services without RabbitMQ | [`testing`] |
