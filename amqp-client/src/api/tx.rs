@@ -23,7 +23,9 @@ pub struct Committed {
 /// acks since the last commit are rolled back.
 ///
 /// A commit is [not atomic](crate::guide::guarantees#limits-of-transactions): a lost connection, a
-/// deleted queue or a failed node can leave it partly applied.
+/// deleted queue or a failed node can leave it partly applied. **With quorum queues, only confirms
+/// are safe.** If such a queue is full or has no running member, a commit can succeed and drop its
+/// messages.
 ///
 /// LavinMQ mixes up the bodies of a transaction that contains a direct reply, so such a publish
 /// fails there with [`UsageError::WrongFunction`]. The transaction goes on without it.
@@ -34,8 +36,8 @@ pub struct Committed {
 impl TxChannel {
     /// Commits all publishes and acks since the last commit or rollback (tx.commit).
     ///
-    /// **With quorum queues, only confirms are safe.** If such a queue is full or has no running
-    /// member, a commit can succeed and drop its messages.
+    /// For what `Ok` guarantees, see the
+    /// [limits of transactions](crate::guide::guarantees#limits-of-transactions).
     ///
     /// # Errors
     /// The [`CommitError`] says whether the transaction was not committed, was refused, or has an unknown outcome. The

@@ -62,7 +62,7 @@
 //! |---|---|---|
 //! | [`Publisher`] | a queue has the message | are independent, or keep their [order](crate::guide::publishing#order) through retries |
 //! | [`Batch`] of a publisher | a queue has the message | are in order, but not atomic |
-//! | [`Transaction`] | the broker has routed all messages; a full or unavailable queue may have dropped them | wait for one commit, which is [not atomic](crate::guide::guarantees#limits-of-transactions) |
+//! | [`Transaction`] | the broker has routed all messages, [not that each queue has them](crate::guide::guarantees#limits-of-transactions) | wait for one commit |
 //! | [`TxDelivery`] | as above, and the delivery is settled | as above, together with acks |
 //! | [`FireAndForget`] | the message is in the outgoing buffer | are independent |
 //!

@@ -31,22 +31,21 @@ use crate::proto::Behaviour;
 /// Each message gets an id, and is persistent unless it is marked as [transient](Message::transient). It is mandatory
 /// only if it says so.
 ///
-/// **With quorum queues, only confirms are safe.** If such a queue is full or has no running
-/// member, a commit can succeed and drop its messages. The client cannot rule that out by checking
-/// for room, because a quorum queue that is busy or has no leader reports a length of 0.
+/// A commit is [not atomic](crate::guide::guarantees#limits-of-transactions): a lost connection, a
+/// deleted queue or a failed node can leave it partly applied. **With quorum queues, only confirms
+/// are safe.** If such a queue is full or has no running member, a commit can succeed and drop its
+/// messages. On LavinMQ, every full queue with `reject-publish` does that. Use a
+/// [`Publisher`](crate::Publisher) for such queues. Its confirms are also faster.
 ///
 /// No ack is part of this transaction. [`Client::consume_tx`](crate::Client::consume_tx) commits acks together with publishes.
 ///
 /// The transaction has its own channel, which the first publish opens, and which it keeps until it is dropped. After a
 /// failed commit, or if the channel has ended with nothing to commit, the next publish opens a new channel.
 ///
-/// A commit is [not atomic](crate::guide::guarantees#limits-of-transactions): a lost connection, a
-/// deleted queue or a failed node can leave it partly applied. **A full queue with `reject-publish`
-/// can lose the messages of a transaction, although the commit succeeds.** On RabbitMQ a quorum
-/// queue does that, and on LavinMQ every queue. Use a [`Publisher`](crate::Publisher) for such a
-/// queue. Its confirms are also faster. If the client's topology shows such a queue, the client
-/// logs a warning. If it shows the queue's limit too, the client
-/// [looks for room](crate::guide::losses#commits-into-a-full-queue) before each commit.
+/// If the client's topology shows a queue with `reject-publish` that can lose messages in this way,
+/// the client logs a warning. If it shows the queue's limit too, the client
+/// [looks for room](crate::guide::losses#commits-into-a-full-queue) before each commit. That cannot
+/// rule out a loss, because a quorum queue that is busy or has no leader reports a length of 0.
 ///
 /// RobustMQ applies each publish at once. On every broker that the client does not [know](crate::ConnectOptions::broker),
 /// it therefore keeps the messages until the commit, up to 64 MiB or 65,536 messages. A rollback or a drop then
