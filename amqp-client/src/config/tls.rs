@@ -172,7 +172,10 @@ pub enum TlsConfigError {
         text: String,
     },
     /// The platform's root certificates cannot be read, or the platform has no root certificates.
-    #[error("the platform has no usable certificate authorities{text}")]
+    #[error(
+        "the platform has no usable certificate authorities{text}; install them, or give a PEM \
+         file with the broker's authority to `Tls::ca_file`, `cacertfile` or `SSL_CERT_FILE`"
+    )]
     PlatformRoots {
         /// The reason that the platform gave, if any.
         text: String,

@@ -13,7 +13,10 @@ pub enum UriError {
     #[error("the URI does not begin with amqp:// or amqps://")]
     Scheme,
     /// The URI contains a space or control character that is not percent-encoded.
-    #[error("space or control character at byte {offset} of the URI")]
+    #[error(
+        "space or control character at byte {offset} of the URI: remove it, or percent-encode it \
+         (a space is written %20)"
+    )]
     Character {
         /// The offset of the character in bytes.
         offset: usize,

@@ -131,6 +131,11 @@ fn all_parts_tell_that_the_runtime_of_the_client_has_ended() {
         errors.push(format!("{:#}", client.get("idle").await.unwrap_err()));
         errors.push(format!("{:#}", client.close().await.unwrap_err()));
         errors.push(client.health().to_string());
+        let (publisher, requester) = (client.publisher(), client.requester());
+        let published = publisher.publish("", "work", message("tea")).await;
+        let published = published.unwrap_err();
+        let requested = requester.request("work", message("tea")).await.unwrap_err();
+        errors.extend([published.to_string(), requested.to_string()]);
         assert!(
             errors.iter().all(|it| it.contains("runtime")),
             "{errors:#?}"
@@ -140,6 +145,8 @@ fn all_parts_tell_that_the_runtime_of_the_client_has_ended() {
         let sent = unconfirmed.publish("", "work", message("tea")).await;
         let closed = |it: &_| matches!(it, FailureReason::NotSent(NotSentReason::ClientClosed));
         assert!(closed(&sent.unwrap_err().reason));
+        assert!(closed(&published.reason));
+        assert!(matches!(requested, RequestFailure::NotPublished(reason) if closed(&reason)));
         let calls = soon("the calls", calls).await.into_iter();
         let is_unsent = calls.map(Result::unwrap_err).map(|failure| {
             assert_eq!(failure.publication.message.body(), "tea");

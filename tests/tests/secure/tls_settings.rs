@@ -341,6 +341,33 @@ async fn files_are_read_for_each_connection() {
     name_asked_for("localhost", &server, tls).await;
 }
 
+/// As in an empty container. The variables that hide the authorities need a process of their own.
+#[tokio::test]
+async fn a_platform_without_authorities_is_told_where_to_name_one() {
+    const CHILD: &str = "AMQP_TESTS_NO_AUTHORITIES_CHILD";
+    if std::env::var_os(CHILD).is_some() {
+        let (error, text) = config_error(Tls::new()).await;
+        assert!(
+            matches!(error, TlsConfigError::PlatformRoots { .. }),
+            "{text}"
+        );
+        return says(
+            &text,
+            &["`Tls::ca_file`", "`cacertfile`", "`SSL_CERT_FILE`"],
+        );
+    }
+    let empty = TempDir::new().unwrap();
+    let child = Command::new(std::env::current_exe().unwrap())
+        .arg("a_platform_without_authorities_is_told_where_to_name_one")
+        .env(CHILD, "1")
+        .env("SSL_CERT_DIR", empty.path())
+        .env_remove("SSL_CERT_FILE")
+        .output()
+        .unwrap();
+    let said = String::from_utf8_lossy(&child.stdout);
+    assert!(said.contains("1 passed"), "{said}");
+}
+
 /// `SSL_CERT_FILE` can name the platform's authorities, so that the test needs a process with that variable.
 #[tokio::test]
 async fn the_platforms_authorities() {

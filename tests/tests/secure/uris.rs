@@ -160,3 +160,10 @@ fn names_that_only_resemble_a_secret_are_kept() {
         assert_eq!(uri.parameters().certfile.as_deref(), Some(path));
     }
 }
+
+#[test]
+fn the_error_for_a_space_says_how_to_write_one() {
+    let error = "amqp://host/my vhost".parse::<Uri>().unwrap_err();
+    assert_eq!(error, UriError::Character { offset: 14 });
+    assert!(error.to_string().contains("%20"), "{error}");
+}

@@ -80,7 +80,7 @@ pub enum FailureReason {
 pub enum NotSentReason {
     /// The client was not connected, because of an outage. [Health](crate::client::Client::health) names its cause.
     Disconnected,
-    /// The client is closed.
+    /// The client is closed: by the program, or because the runtime that created it has ended.
     ClientClosed,
     /// The broker has blocked the connection, usually because it lacks memory or disk space. LavinMQ refuses each
     /// publish instead, and has then not stored the message.
@@ -295,7 +295,11 @@ impl fmt::Display for NotSentReason {
             }
             NotSentReason::NoChannel(error) => return write!(f, "no channel is open: {error}"),
             NotSentReason::Disconnected => "the client is not connected",
-            NotSentReason::ClientClosed => "the client is closed",
+            // Programs recognise both causes by this variant, which has no room to tell them apart.
+            NotSentReason::ClientClosed => {
+                "the client is closed, by the program or because the runtime that created it has \
+                 ended"
+            }
             NotSentReason::Blocked => "the broker has blocked the connection",
             NotSentReason::NotRestored => {
                 "its exchange, its queue or a binding is not declared again yet"
