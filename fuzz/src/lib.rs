@@ -1,5 +1,6 @@
 //! What the fuzz targets do with a fuzzer's bytes. Each is a function that panics when something is not as it should be:
-//! libFuzzer calls it without end (`fuzz_targets/`), and the tests with all that is in `corpus/` and `regressions/`.
+//! libFuzzer calls it without end (`fuzz_targets/`), and the tests with all that is in `corpus/`, `packed/`
+//! and `regressions/`.
 
 mod answers;
 #[cfg(feature = "capture")]

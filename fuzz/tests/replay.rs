@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use amqp_codec::conversation::{Peer, Violation, seed};
 use amqp_fuzz::TARGETS;
+use sha1::{Digest as _, Sha1};
 
 /// As much as a main thread has, where libFuzzer runs the targets.
 const STACK: usize = 8 << 20;
@@ -19,7 +21,10 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-fn files(folder: &str, target: &str) -> Vec<PathBuf> {
+/// The place of an input, and its bytes.
+type Input = (String, Vec<u8>);
+
+fn files(folder: &str, target: &str) -> Vec<Input> {
     let folder = root().join(folder).join(target);
     // A target of which nothing was found has no regressions.
     let entries = fs::read_dir(&folder).into_iter().flatten();
@@ -27,7 +32,58 @@ fn files(folder: &str, target: &str) -> Vec<PathBuf> {
         .map(|entry| entry.expect("readable").path())
         .collect();
     files.sort();
-    files
+    let read = |file: &PathBuf| fs::read(file).expect("readable");
+    let inputs = files.iter().map(|it| (it.display().to_string(), read(it)));
+    inputs.collect()
+}
+
+/// Reads a file that `scripts/corpus pack` has written.
+fn unpack(file: &str, text: &str) -> Result<Vec<Input>, String> {
+    if text.trim().is_empty() {
+        return Err(format!("{file} is empty"));
+    }
+    let input = |(line, number): (&str, usize)| {
+        let (hash, digits) = line.split_once(' ').unwrap_or((line, ""));
+        match hex::decode(digits) {
+            Ok(bytes) if hex::encode(Sha1::digest(&bytes)) == hash => {
+                Ok((format!("{file}:{number} ({hash})"), bytes))
+            }
+            _ => Err(format!(
+                "{file}:{number}: expected the SHA-1 of an input, a space and its bytes, in hexadecimal"
+            )),
+        }
+    };
+    let lines = text.lines().map(str::trim_end).zip(1..);
+    let filled = lines.filter(|(line, _)| !line.is_empty());
+    filled.map(input).collect()
+}
+
+fn packed(target: &str) -> Vec<Input> {
+    let file = format!("packed/{target}.txt");
+    match fs::read(root().join(&file)) {
+        // Some targets have only named seeds.
+        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+        bytes => unpack(&file, &String::from_utf8_lossy(&bytes.expect("readable")))
+            .unwrap_or_else(|damage| panic!("{damage}: restore it from git")),
+    }
+}
+
+#[test]
+fn a_damaged_packed_file_is_refused() {
+    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    // The test vectors of SHA-1 for "abc" and for no bytes.
+    let abc = "a9993e364706816aba3e25717850c26c9cd0d89d 616263";
+    let empty = "da39a3ee5e6b4b0d3255bfef95601890afd80709";
+    let inputs = unpack("file", &format!("{abc} \r\n\n{empty}\n")).expect("intact");
+    let inputs: Vec<_> = inputs.into_iter().map(|(_, bytes)| bytes).collect();
+    assert_eq!(inputs, [&b"abc"[..], b""]);
+
+    let changed = abc.replace("6263", "6264");
+    for line in [&abc[..45], &abc[..46], &abc[41..], &changed, "======="] {
+        let error = unpack("file", &format!("{abc}\n{line}\n")).expect_err(line);
+        assert!(error.starts_with("file:2: "), "{error}");
+    }
+    assert!(unpack("file", "").is_err());
 }
 
 fn replay(target: &str) {
@@ -36,12 +92,11 @@ fn replay(target: &str) {
         .iter()
         .find(|(name, _)| *name == target)
         .expect("one of the targets");
-    let seeds = files("corpus", target);
+    let seeds = [files("corpus", target), packed(target)].concat();
     assert!(!seeds.is_empty(), "no corpus for {target}");
-    for file in seeds.into_iter().chain(files("regressions", target)) {
-        let input = fs::read(&file).expect("readable");
+    for (place, input) in seeds.into_iter().chain(files("regressions", target)) {
         let done = on_a_main_stack(move || run(&input));
-        assert!(done.is_some(), "{}: see above", file.display());
+        assert!(done.is_some(), "{place}: see above");
     }
     // The least that a fuzzer begins with.
     run(&[]);
@@ -69,7 +124,7 @@ macro_rules! replay {
             let listed: BTreeSet<_> = TARGETS.iter().map(|(name, _)| OsString::from(name)).collect();
             assert_eq!(here, listed);
             assert_eq!(names("fuzz_targets"), listed);
-            assert_eq!(names("corpus"), listed);
+            assert_eq!(&names("corpus") | &names("packed"), listed);
             assert!(names("regressions").is_subset(&listed));
         }
     };
