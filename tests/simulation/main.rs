@@ -27,6 +27,7 @@ mod broker;
 mod checks;
 mod explain;
 mod journal;
+mod known;
 mod log;
 mod network;
 mod plan;
