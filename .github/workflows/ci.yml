@@ -4,7 +4,7 @@ on:
   push:
     branches: [main]
   pull_request:
-  # The level `full`, each Monday.
+  # The level `full`, and the stage `new-seeds` beside it, each Monday.
   schedule:
     - cron: "17 3 * * 1"
   workflow_dispatch:
@@ -14,7 +14,7 @@ on:
         type: choice
         options: [long, full]
       seed:
-        description: AMQP_SEED for the level full, to repeat a run. Leave it empty for new seeds
+        description: AMQP_SEED for the job new-seeds, which runs beside the level full. Leave it empty for new seeds
         type: string
 
 permissions:
@@ -71,6 +71,21 @@ jobs:
       - run: scripts/test "$STAGE"
         env:
           STAGE: ${{ matrix.stage }}
+
+  # The jobs above have fixed seeds, and gate a release. This one looks for faults that those seeds miss.
+  new-seeds:
+    if: github.event_name == 'schedule' || inputs.level == 'full'
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    container:
+      image: rust:1.95-bookworm
+      options: --init
+    steps:
+      - uses: actions/checkout@v4
+      - run: git config --global --add safe.directory "$PWD"
+      - run: rustup component add clippy rustfmt
+      - run: scripts/test new-seeds
+        env:
           # Each run has a new number, and a re-run keeps it.
           AMQP_SEED: ${{ inputs.seed || github.run_number }}
 

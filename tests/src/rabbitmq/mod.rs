@@ -34,8 +34,9 @@ use install::Install;
 use node::{Node, Signal};
 use ports::Ports;
 
-/// How long a node may take to start. It takes one to three seconds on an idle machine.
-const START_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long a node may take to start. It takes one to three seconds on an idle machine, and
+/// minutes beside several clusters on two cores.
+const START_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a node may take to stop before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -28,10 +28,10 @@ async fn the_outcomes_of_many_publishes_add_up() {
     broker.on_publish("work").lose().fraction(0.01);
     let publisher = client.publisher().deadline(Duration::from_secs(3));
     let long = "x".repeat(256);
-    let publishes = stream::iter(0..count).map(|_| {
+    let publishes = stream::iter(0..count).map(|number| {
         let (publisher, long) = (&publisher, &long);
         async move {
-            let chance = rand::random_range(0..100);
+            let chance = number % 100;
             let key = if chance == 0 { long } else { "work" };
             let publish = publisher.publish("", key, message("tea"));
             match chance {

@@ -39,14 +39,13 @@ const TROUBLES: [Trouble; 5] = [
     Trouble::Maintenance,
 ];
 
-/// Runs at least one round. Unless a seed is chosen, the first one is a kill.
-pub(crate) async fn run(version: Version, duration: Duration, chosen: Option<u64>) {
+/// Runs at least one round.
+pub(crate) async fn run(version: Version, duration: Duration, numbers: impl Iterator<Item = u64>) {
     let cluster = node::start_cluster(version).await;
     let end = Instant::now() + duration;
     let shortest_outage = (duration / 40).min(Duration::from_secs(15));
     let (mut summary, pauses) = (Summary::new(set_aside::ON_CLUSTER), Pauses::default());
-    for next in fastrand::u64(..100_000_000) * TROUBLES.len() as u64.. {
-        let number = chosen.unwrap_or(next);
+    for number in numbers {
         let seeds = round(&cluster, number, shortest_outage, &pauses).await;
         for seed in &seeds {
             summary.add("", seed);

@@ -1,5 +1,5 @@
 //! Random lawful calls on a real RabbitMQ, to meet the orders of frames that our imitations of it
-//! lack. docs/testing.md lists the checks.
+//! lack. README.md in this folder lists the checks.
 //!
 //! The actors in [`channels`] use `Connection` and `Channel`, and those in [`client`] use `Client`.
 //! [`cluster`] runs the latter on three nodes. The other modules serve all of them.
@@ -21,6 +21,7 @@ mod set_aside;
 mod summary;
 mod verdict;
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use amqp_tests::Version;
@@ -55,12 +56,11 @@ async fn outages_in_a_cluster_of_v4_3() {
 
 async fn run_on_cluster(version: Version) {
     let duration = Duration::from_secs(variable("AMQP_CLUSTER_SECONDS").unwrap_or(0));
-    cluster::run(version, duration, variable("AMQP_WORKLOAD_SEED")).await;
+    cluster::run(version, duration, seeds()).await;
 }
 
 async fn run(version: Version) {
     let duration = Duration::from_secs(variable("AMQP_WORKLOAD_SECONDS").unwrap_or(15));
-    let chosen = variable("AMQP_WORKLOAD_SEED");
     let broker = node::start(version).await;
     let kinds = Actors::chosen();
     let mut summaries = Vec::new();
@@ -69,8 +69,10 @@ async fn run(version: Version) {
         // The kinds share the time, so what one overruns is taken from the next.
         end += duration.div_f64(kinds.len() as f64);
         let mut summary = Summary::new(actors.shares());
-        while Instant::now() < end || summary.needs_more_seeds() {
-            let number = chosen.unwrap_or_else(|| fastrand::u64(..1_000_000_000));
+        for number in seeds() {
+            if Instant::now() >= end && !summary.needs_more_seeds() {
+                break;
+            }
             let seed = seed::run(&broker, number, |seed, rng| actors.run(seed, rng)).await;
             summary.add(&format!("AMQP_WORKLOAD_ACTORS={} ", actors.name()), &seed);
         }
@@ -83,6 +85,21 @@ async fn run(version: Version) {
         !broker.log().contains("not supported by stream queues"),
         "the client has requeued a delivery of a stream"
     );
+}
+
+/// The seeds in their order. A run ends when they are used up, or its time is.
+fn seeds() -> Box<dyn Iterator<Item = u64>> {
+    if let Some(chosen) = variable("AMQP_WORKLOAD_SEED") {
+        return Box::new(std::iter::repeat(chosen));
+    }
+    let Ok(range) = std::env::var("AMQP_WORKLOAD_SEEDS") else {
+        return Box::new(0..);
+    };
+    let range = range
+        .split_once("..")
+        .and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?))
+        .filter(|range: &Range<u64>| !range.is_empty());
+    Box::new(range.expect("AMQP_WORKLOAD_SEEDS is FROM..TO, with at least one seed"))
 }
 
 fn variable(name: &str) -> Option<u64> {
