@@ -52,6 +52,7 @@ fn main() {
     for play in sockets::all() {
         trials.push(trial(play.name, false, || play::run(play)));
     }
+    trials.push(Trial::test("client/any_headers", client::headers::run));
     let names: Vec<_> = trials.iter().map(|trial| trial.name().to_owned()).collect();
     trials.push(Trial::test("suite/names", move || check_names(names)));
     libtest_mimic::run(&arguments, trials).exit();

@@ -21,6 +21,7 @@ use crate::node::soon;
 use crate::tls_settings::provider;
 use amqp_tests::pki::{Authority, Certified, Validity};
 
+mod damaged;
 mod keys;
 
 type Chain = Vec<CertificateDer<'static>>;

@@ -1,13 +1,15 @@
 //! A `Client` with default options and every kind of user meets a server that misbehaves for minutes of virtual time.
 //! It must keep to its backoff and its deadlines, must not grow, must say that it is not ready, and must close.
 
+pub(crate) mod headers;
+mod panics;
 pub(crate) mod rows;
 mod server;
 
 use std::cell::Cell;
 use std::fmt::Display;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Once};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use amqp_client::client::{Client, ClientOptions};
@@ -43,13 +45,10 @@ const WAKES: u64 = 6000;
 /// How much the number of tasks may grow from the early stretch to the late one.
 const MORE_TASKS: usize = 4;
 
-/// Counts panics, because a task that panics does not fail the test.
-static PANICS: AtomicU64 = AtomicU64::new(0);
-
 pub(crate) async fn run(row: Row) {
     // The client then has the same delays in each run.
     fastrand::seed(1);
-    let panics = count_panics();
+    let panics = panics::count();
     let world = Arc::new(World {
         row,
         is_hostile: false.into(),
@@ -109,19 +108,7 @@ pub(crate) async fn run(row: Row) {
     // A connection that is closed in the background has its deadline too.
     sleep(2 * DEADLINE).await;
     open::no_task_left(row.name).await;
-    assert_eq!(count_panics(), panics, "a task has panicked");
-}
-
-fn count_panics() -> u64 {
-    static HOOK: Once = Once::new();
-    HOOK.call_once(|| {
-        let show = std::panic::take_hook();
-        std::panic::set_hook(Box::new(move |panic| {
-            PANICS.fetch_add(1, Relaxed);
-            show(panic);
-        }));
-    });
-    PANICS.load(Relaxed)
+    assert_eq!(panics::count(), panics, "a task has panicked");
 }
 
 fn check_text(text: impl Display) {
