@@ -35,7 +35,10 @@ pub async fn run(options: &Options, meter: &Meter) -> Result<(), Failure> {
 }
 
 pub(super) fn connect_options(options: &Options) -> Result<ConnectOptions, Failure> {
-    let connect = ConnectOptions::try_from(options.uri().as_str())?;
+    let mut connect = ConnectOptions::try_from(options.uri().as_str())?;
+    if let Some(bytes) = options.outgoing_bytes {
+        connect = connect.outgoing_buffer(bytes);
+    }
     Ok(match &options.ca {
         Some(ca) => connect.tls(Tls::new().ca_file(ca)),
         None => connect,
