@@ -5,8 +5,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
-use tokio::time::Instant;
-
 use crate::driver::{ChannelCore, Patience, PublishSpan, Yielding};
 use crate::message::Publication;
 use crate::outcome::Outcome;
@@ -60,11 +58,10 @@ impl Confirm {
         self
     }
 
-    /// Leaves it to the connection to wake `waker`: at the outcome, and at the latest at `until`.
-    /// Returns a waker that is due now.
+    /// Leaves it to the outcome to wake `waker`. Returns a waker that is due now.
     #[inline]
-    pub(crate) fn wake_by(&self, until: Instant, waker: Waker) -> Option<Waker> {
-        self.core().wake_by(self.seq, until, waker)
+    pub(crate) fn wake_at_outcome(&self, waker: Waker) -> Option<Waker> {
+        self.core().wake_at_outcome(self.seq, waker)
     }
 
     /// Completes the confirm if the publish is acked, and returns whether it is.

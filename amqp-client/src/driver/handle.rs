@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use amqp_codec::connection::TuneOk;
 use amqp_codec::{MethodId, ReplyCode, Request, ShortStr};
-use tokio::time::Instant;
 use tracing::Span;
 
 use super::burst::Role;
@@ -48,7 +47,7 @@ impl ConnectionCore {
     }
 
     pub(crate) fn start_close(&self, code: ReplyCode, text: ShortStr<'static>) {
-        let now = Instant::now().into_std();
+        let now = tokio::time::Instant::now().into_std();
         self.shared.with(|state| {
             state.prepare_for_close();
             state.conn.close(now, code, text);
@@ -349,12 +348,10 @@ impl ChannelCore {
         })
     }
 
-    /// Stores a waker for the outcome of a publish, or for `until`. If the outcome is there, returns
-    /// the waker.
+    /// Stores the waker for the outcome of a publish. If the outcome is there, returns the waker.
     #[inline]
-    pub(crate) fn wake_by(&self, seq: PublishSeq, until: Instant, waker: Waker) -> Option<Waker> {
-        self.shared()
-            .wake_by(&self.id, seq, until.into_std(), waker)
+    pub(crate) fn wake_at_outcome(&self, seq: PublishSeq, waker: Waker) -> Option<Waker> {
+        self.shared().wake_at_outcome(&self.id, seq, waker)
     }
 
     /// Takes the outcome of a publish. If it has none yet, returns a copy of its message.

@@ -19,7 +19,6 @@ mod watch;
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
-use std::time::Instant;
 
 use parking_lot::{Mutex, MutexGuard};
 use slab::Slab;
@@ -137,26 +136,18 @@ impl Shared {
         Ok((seq, role))
     }
 
-    /// Stores the first waker for the outcome of a publish, and sets the reminder to `until` or
-    /// earlier. If the outcome is there, returns the waker.
+    /// Stores the first waker for the outcome of a publish. If the outcome is there, returns the waker.
     #[inline]
-    pub(super) fn wake_by(
+    pub(super) fn wake_at_outcome(
         &self,
         id: &ChannelId,
         seq: PublishSeq,
-        until: Instant,
         waker: Waker,
     ) -> Option<Waker> {
-        let mut state = self.state.lock();
-        let Some((_, stored)) = state.conn.open_publish(id, seq) else {
-            return Some(waker);
-        };
-        let replaced: Option<Waker> = stored.0.replace(waker);
-        if state.reminder.is_none_or(|at| until < at) {
-            state.reminder = Some(until);
-            unlock(state, true);
+        match self.state.lock().conn.open_publish(id, seq) {
+            Some((_, stored)) => stored.0.replace(waker),
+            None => Some(waker),
         }
-        replaced
     }
 
     /// The leader of a [`Burst`] calls this when it is polled again, or dropped.
@@ -273,9 +264,6 @@ pub(super) struct State {
     pub(super) discards: Discards,
     pub(super) turns: Turns,
     pub(super) burst: Burst,
-    /// When the task wakes all futures that wait for a confirm. A publish that has waited in a lane
-    /// has an earlier deadline than its channel knows of, and sets a timer only when it is woken.
-    reminder: Option<Instant>,
     /// Work to do after the state is unlocked.
     later: Later,
     /// A scratch buffer for settled publishes whose futures must be woken. It is kept to reuse its allocation.
@@ -330,7 +318,6 @@ impl State {
             discards: Discards::default(),
             turns: Turns::default(),
             burst: Burst::Quiet,
-            reminder: None,
             later: Later::default(),
             settled: VecDeque::new(),
             delivered: VecDeque::new(),

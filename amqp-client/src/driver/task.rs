@@ -291,7 +291,6 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
             // Wakes the futures that wait for confirms or for room to publish, even if there is more input to read.
             // Otherwise they could sleep until their deadlines.
             let has_more_to_wake = state.wake_awaited();
-            let reminder: Option<Instant> = state.remind(now);
             if state.conn.closed().is_some() {
                 return Next::Round;
             }
@@ -328,7 +327,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
                 return Next::Round;
             }
             state.set_asleep(waker);
-            Next::Sleep([deadline, burst_end, reminder].into_iter().flatten().min())
+            Next::Sleep(deadline.into_iter().chain(burst_end).min())
         });
         if !had_batch && !self.batch.is_empty() {
             trace_sent(&self.batch);

@@ -286,17 +286,6 @@ impl<P: PublishData> Publishes<P> {
         Some((&open.publication, &mut open.data))
     }
 
-    /// Visits the data of each publish that has no outcome yet.
-    pub(crate) fn for_each_open(&mut self, visit: &mut impl FnMut(&mut P)) {
-        let mut last: u64 = 0;
-        while let Some(seq) = self.next_open(last, u64::MAX)
-            && let Some(open) = self.open.get_mut(seq)
-        {
-            visit(&mut open.data);
-            last = seq;
-        }
-    }
-
     /// Packs the body of a new publish with other small ones, if that pays. Returns its data.
     #[inline]
     pub(crate) fn pack(&mut self, seq: PublishSeq) -> Option<&mut P> {

@@ -48,7 +48,8 @@ pub struct Options {
     /// Most publishes in flight, the number of tasks, or the prefetch count.
     #[arg(long, default_value_t = 1_000)]
     pub window: usize,
-    /// The size of the outgoing buffer in bytes, in place of the default. Only for amqp-client.
+    /// The size of the outgoing buffer in bytes, in place of the default. Only for `load-client`
+    /// and `load-amqp-client`.
     #[arg(long)]
     pub outgoing_bytes: Option<usize>,
     /// Deliveries per ack; 0 to consume without acks.

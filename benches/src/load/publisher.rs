@@ -9,7 +9,6 @@ use amqp_client::{Client, Message, Publisher};
 use futures_util::future::{MaybeDone, maybe_done};
 use metrics_exporter_prometheus::PrometheusBuilder;
 
-use super::amqp_client::connect_options;
 use super::messages::Messages;
 use super::{Failure, Meter, Options, Work};
 use crate::workload::{CONFIRM_TIMEOUT, Kind};
@@ -25,7 +24,7 @@ pub async fn run(options: &Options, meter: &Meter) -> Result<(), Failure> {
     if options.metrics {
         PrometheusBuilder::new().install_recorder()?;
     }
-    let client = Client::connect(connect_options(options)?).await?;
+    let client = Client::connect(options.uri().as_str()).await?;
     let publisher = client.publisher().deadline(CONFIRM_TIMEOUT);
     let limit: usize = options.window / if options.waiting { 2 } else { 1 };
     let publisher = publisher

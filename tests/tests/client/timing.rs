@@ -7,6 +7,7 @@ use amqp_client::client::{Client, Subscription};
 use amqp_client::codec::basic;
 use amqp_tests::Peer;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use tokio::io::DuplexStream;
 use tokio::time::{Instant, sleep};
@@ -98,6 +99,51 @@ async fn publishes_that_have_waited_are_each_woken_at_their_own_deadline() {
     for (publish, expected) in publishes.into_iter().zip([10, 8, 12]) {
         assert_eq!(publish.await.unwrap(), expected);
     }
+}
+
+/// A program whose thread is busy would otherwise get to only two of them in each turn.
+#[tokio::test(start_paused = true)]
+async fn publishes_that_have_waited_handle_their_nacks_in_one_poll() {
+    let (client, mut peer, _servers) = connected().await;
+    let publisher = client.publisher();
+    let publish = |_| publisher.publish("", "work", message("tea"));
+    let mut burst: FuturesUnordered<_> = (0..50).map(publish).collect();
+    assert!(futures_util::poll!(burst.next()).is_pending());
+    let channel = peer.open_confirm_channel().await;
+    for _ in 0..50 {
+        peer.expect_publish().await;
+    }
+    peer.send_nack(channel, 50, true).await;
+    sleep(Duration::from_secs(1)).await;
+    assert!(futures_util::poll!(burst.next()).is_pending());
+    assert_eq!(client.metrics().retries, 50);
+}
+
+/// The caller has a runtime of its own, and the client's stands still once the message is sent.
+#[test]
+fn a_publish_that_has_waited_fails_on_time_while_the_connection_cannot_run() {
+    let runtime = || {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        builder.enable_time().start_paused(true).build().unwrap()
+    };
+    let (of_client, of_caller) = (runtime(), runtime());
+    let (client, mut peer, _servers) = of_client.block_on(connected());
+    let publisher = client.publisher().deadline(Duration::from_secs(600));
+    let publish =
+        of_caller.spawn(async move { publisher.publish("", "work", message("tea")).await });
+    let began = of_caller.block_on(async {
+        sleep(Duration::from_secs(1)).await;
+        Instant::now()
+    });
+    of_client.block_on(async {
+        peer.open_confirm_channel().await;
+        peer.expect_publish().await;
+    });
+    of_caller.block_on(async {
+        let ended = tokio::time::timeout(Duration::from_secs(900), publish).await;
+        assert!(ended.expect("no end").unwrap().is_err());
+        assert_eq!(began.elapsed().as_secs(), 599);
+    });
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,12 +1,11 @@
 //! Publishes, and the futures that wait for their outcomes.
 
 use std::task::{Poll, Waker};
-use std::time::Instant;
 
 use amqp_codec::ShortStr;
 
 use super::State;
-use crate::driver::later::{Later, Wakeup};
+use crate::driver::later::Wakeup;
 use crate::error::NotSent;
 use crate::message::{Message, Publication, Unsent};
 use crate::outcome::{Outcome, UnknownReason};
@@ -54,16 +53,6 @@ impl State {
         if let Some(waiting) = self.conn.pack(channel, seq) {
             waiting.0 = waker.take();
         }
-    }
-
-    /// Carries out the reminder if it is due. Otherwise returns its time.
-    pub(in crate::driver) fn remind(&mut self, now: Instant) -> Option<Instant> {
-        if self.reminder.take_if(|at| *at <= now).is_some() {
-            let later: &mut Later = &mut self.later;
-            self.conn
-                .for_each_open(|waiting| later.wake(waiting.0.take()));
-        }
-        self.reminder
     }
 
     #[cold]

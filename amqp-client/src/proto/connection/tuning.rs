@@ -61,15 +61,6 @@ impl<P: PublishData> Connection<P> {
         find_publishes(&mut self.channels, id)?.pack(seq)
     }
 
-    /// Visits the data of each publish that has no outcome yet.
-    pub(crate) fn for_each_open(&mut self, mut visit: impl FnMut(&mut P)) {
-        for channel in self.channels.iter_mut().flatten() {
-            if let Mode::Confirm(publishes) = &mut channel.mode {
-                publishes.for_each_open(&mut visit);
-            }
-        }
-    }
-
     /// Discards the outcome of a publish, and returns the `P` that the owner attached. If the broker returns the
     /// message, the return is reported as an [`Event::Returned`].
     pub fn forget(&mut self, id: PublishId) -> P {

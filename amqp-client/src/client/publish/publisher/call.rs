@@ -1,7 +1,6 @@
 //! One call of `publish`: the fast path, and the way into the queue if that is not enough.
 
-use std::future::{poll_fn, ready};
-use std::task::{Context, Poll};
+use std::future::ready;
 
 use amqp_codec::{ShortStr, TooLong};
 use tokio::time::Instant;
@@ -90,7 +89,7 @@ impl Publisher {
             let record = PublishRecord::new(&self.client.recorder, unsent.publication());
             let number: u64 = self.queue.next_number();
             // The block keeps its variables out of the future.
-            let mut rest: Rest<'_> = {
+            let rest: Boxed<'_, Ending> = {
                 let first: Option<DirectAttempt> =
                     match self.cached_channel(unsent.publication(), &invalid) {
                         // This is the fast path. Nearly every publish is acked at the first attempt.
@@ -105,10 +104,7 @@ impl Publisher {
                     };
                 self.finish(&mut unsent, invalid, number, record.began(), first)
             };
-            if poll_fn(|cx| rest.poll_ack(cx)).await {
-                return record.end(id, Ok(()));
-            }
-            let ending: Ending = rest.into_ending().await;
+            let ending: Ending = rest.await;
             record.end(id, ending.map_err(|failure| *failure))
         }
     }
@@ -122,7 +118,7 @@ impl Publisher {
         number: u64,
         began: Instant,
         first: Option<DirectAttempt>,
-    ) -> Rest<'_> {
+    ) -> Boxed<'_, Ending> {
         let sent: Option<Publication> = match &first {
             Some((_, Ok(outcome))) => outcome.clone().into_publication(),
             Some((_, Err(_))) | None => None,
@@ -149,13 +145,13 @@ impl Publisher {
             },
         });
         match next {
-            Some(Next::End(result)) => Rest::Other(Box::pin(ready(publish.end(result)))),
-            Some(Next::SendAgain) => Rest::Other(Box::pin(async move {
-                Ticket::for_retry(self, publish).await?.result().await
-            })),
+            Some(Next::End(result)) => Box::pin(ready(publish.end(result))),
+            Some(Next::SendAgain) => {
+                Box::pin(async move { Ticket::for_retry(self, publish).await?.result().await })
+            }
             None => match Ticket::if_valid(self, publish, invalid) {
-                Ok(ticket) => Rest::InLane(ticket),
-                Err(failure) => Rest::Other(Box::pin(ready(Err(failure)))),
+                Ok(ticket) => ticket.into_result(),
+                Err(failure) => Box::pin(ready(Err(failure))),
             },
         }
     }
@@ -178,29 +174,5 @@ impl Publisher {
             return None;
         }
         options.ready_channel(&self.client, publication)
-    }
-}
-
-/// What is left of a publish after the fast path.
-enum Rest<'p> {
-    /// It waits for its first attempt, as most of a burst does that exceeds the outgoing buffer.
-    InLane(Ticket<'p>),
-    Other(Boxed<'p, Ending>),
-}
-
-impl<'p> Rest<'p> {
-    /// Returns `true` if the publish has ended with an ack, and so needs no box.
-    fn poll_ack(&mut self, cx: &Context<'_>) -> Poll<bool> {
-        match self {
-            Rest::InLane(ticket) => ticket.poll_ack(cx),
-            Rest::Other(_) => Poll::Ready(false),
-        }
-    }
-
-    fn into_ending(self) -> Boxed<'p, Ending> {
-        match self {
-            Rest::InLane(mut ticket) => Box::pin(async move { ticket.result().await }),
-            Rest::Other(ending) => ending,
-        }
     }
 }

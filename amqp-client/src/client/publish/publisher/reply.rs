@@ -11,6 +11,7 @@ use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::publish::{AttemptChannel, Ending, Publish};
 use crate::api::Confirm;
@@ -51,6 +52,12 @@ impl Mailbox {
         reply.take().map_or(Poll::Pending, Poll::Ready)
     }
 
+    /// Keeps a reply for the next poll. Unlike a new reply, this does not wake the caller: a
+    /// `FuturesUnordered` would then yield to the runtime after every second publish.
+    pub(super) fn put_back(&self, reply: Reply) {
+        self.contents.lock().0 = Some(reply);
+    }
+
     /// Tells the task that nobody waits for the reply any more.
     pub(super) fn abandon(&self) {
         self.is_abandoned.store(true, Ordering::Release);
@@ -67,7 +74,7 @@ impl Mailbox {
         }
     }
 
-    pub(super) fn put(&self, reply: Reply) {
+    fn put(&self, reply: Reply) {
         let (_, waker) = std::mem::replace(&mut *self.contents.lock(), (Some(reply), None));
         waker.into_iter().for_each(Waker::wake);
     }
@@ -91,12 +98,15 @@ impl Entrusted {
         self.reply(|publish| Reply::End(publish.end(result)));
     }
 
-    /// Gives the caller its confirm, and leaves it to the connection to wake the caller. A second
-    /// wake would be a fifth of the CPU time of a large publish to a full socket.
+    /// Gives the caller its confirm, and leaves it to the confirm to wake the caller. A second wake
+    /// would be a fifth of the CPU time of a large publish to a full socket.
     pub(super) fn hand_over(self, channel: AttemptChannel, confirm: Confirm) {
         let waker: Option<Waker> = self.mailbox.contents.lock().1.take();
-        let due: Option<Waker> =
-            waker.and_then(|waker| confirm.wake_by(self.attempts.until, waker));
+        // After the deadline, the caller's timer has fired already.
+        let due: Option<Waker> = match Instant::now() < self.attempts.until {
+            true => waker.and_then(|waker| confirm.wake_at_outcome(waker)),
+            false => waker,
+        };
         self.reply(|publish| Reply::Sent(publish, channel, confirm));
         due.into_iter().for_each(Waker::wake);
     }

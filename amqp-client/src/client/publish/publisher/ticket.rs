@@ -4,9 +4,9 @@ use std::future::poll_fn;
 use std::panic::resume_unwind;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep, sleep_until};
 use tracing::Span;
 
 use super::Publisher;
@@ -14,6 +14,7 @@ use super::publish::{Ending, Publish};
 use super::queue::{Entry, LaneKey};
 use super::reply::{Entrusted, Mailbox, Reply};
 use super::task::enqueue;
+use crate::boxed::Boxed;
 use crate::client::publish::attempts::Next;
 use crate::client::publish::deadline::before;
 use crate::client::publish::decision::Neighbours;
@@ -77,14 +78,34 @@ impl<'p> Ticket<'p> {
         Ok(Ticket::new(publisher, publish))
     }
 
-    /// On a shared lane, waits for the first reply. Returns whether the publish has ended with an
-    /// ack; otherwise [`result`](Self::result) goes on. This wait needs no timer: the lane's task
-    /// keeps the deadline until it has sent the message, and the connection's task from then on.
-    pub(super) fn poll_ack(&mut self, cx: &Context<'_>) -> Poll<bool> {
+    /// Like [`result`](Self::result), for a publish that has had no attempt. Most of a burst that
+    /// exceeds the outgoing buffer waits in a shared lane and is then acked, which needs much less.
+    pub(super) fn into_result(mut self) -> Boxed<'p, Ending> {
         if !matches!(self.key, LaneKey::Shared { .. }) {
-            return Poll::Ready(false);
+            return Box::pin(async move { self.result().await });
         }
-        let mut reply: Reply = ready!(self.mailbox.poll_reply(cx));
+        Box::pin(async move {
+            let is_acked: bool = {
+                let mut timer: Pin<&mut Option<Sleep>> = pin!(None);
+                poll_fn(|cx| self.poll_ack(timer.as_mut(), cx)).await
+            };
+            match is_acked {
+                true => Ok(()),
+                false => Box::pin(self.result()).await,
+            }
+        })
+    }
+
+    /// Waits for the reply, and returns whether the publish has ended with an ack.
+    fn poll_ack(&mut self, mut timer: Pin<&mut Option<Sleep>>, cx: &mut Context<'_>) -> Poll<bool> {
+        let Poll::Ready(mut reply) = self.mailbox.poll_reply(cx) else {
+            if timer.is_none() {
+                timer.set(Some(sleep_until(self.until)));
+            }
+            // Only a sent message needs this wake. The task of the lane fails the others in time.
+            _ = timer.as_pin_mut().map(|timer| timer.poll(cx));
+            return Poll::Pending;
+        };
         if let Reply::Sent(_, channel, confirm) = &mut reply
             // An ack may have to end a quarantine.
             && !self.publisher.client.connections.quarantine.has_messages()
@@ -93,7 +114,7 @@ impl<'p> Ticket<'p> {
             channel.lease.note_success();
             self.has_reply = true;
         } else {
-            self.mailbox.put(reply);
+            self.mailbox.put_back(reply);
         }
         Poll::Ready(self.has_reply)
     }
