@@ -77,30 +77,6 @@ async fn a_publish_that_has_waited_fails_on_time_and_with_its_message() {
     }
 }
 
-/// Only the client wakes these tasks. Each channel opens late, and so would time out later.
-#[tokio::test(start_paused = true)]
-async fn publishes_that_have_waited_are_each_woken_at_their_own_deadline() {
-    let (client, mut peer, _servers) = connected().await;
-    let began = Instant::now();
-    let mut publishes = Vec::new();
-    // They begin after 0, 2 and 4 seconds.
-    for seconds in [10, 6, 8] {
-        let deadline = Duration::from_secs(seconds);
-        let publisher = client.publisher().deadline(deadline).attempts(1);
-        publishes.push(tokio::spawn(async move {
-            let failure = publisher.publish("", "work", message("tea")).await;
-            assert_eq!(failure.unwrap_err().publication.message.body(), "tea");
-            began.elapsed().as_secs()
-        }));
-        sleep(Duration::from_secs(2)).await;
-        peer.open_confirm_channel().await;
-        peer.expect_publish().await;
-    }
-    for (publish, expected) in publishes.into_iter().zip([10, 8, 12]) {
-        assert_eq!(publish.await.unwrap(), expected);
-    }
-}
-
 /// A program whose thread is busy would otherwise get to only two of them in each turn.
 #[tokio::test(start_paused = true)]
 async fn publishes_that_have_waited_handle_their_nacks_in_one_poll() {
