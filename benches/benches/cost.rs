@@ -93,7 +93,7 @@ const ACKS: [(u64, Limits); 2] = [
 const PUBLISHERS: [(&str, Option<&str>, f64, f64); 4] = [
     ("the same through `Publisher`", None, 1.26, 0.05),
     ("the same, with metrics", Some("--metrics"), 1.42, 0.05),
-    ("the same, waiting for room", Some("--waiting"), 2.75, 3.2),
+    ("the same, waiting for room", Some("--waiting"), 2.7, 3.2),
     ("the same, ordered", Some("--ordered"), 3.1, 3.2),
 ];
 
