@@ -75,10 +75,7 @@ pub(super) fn summary(rows: &[Row]) -> String {
         ("lead in rate", |rows| {
             let lead: Lead<'_> = Time::Elapsed.lead(rows)?;
             let ratio: String = short(lead.ratio.median);
-            Some(match lead.peer.rate_standing {
-                Some(standing) => format!("{ratio}, {}", standing.word()),
-                None => ratio,
-            })
+            Some(with_standing(ratio, lead.peer.rate_standing))
         }),
         ("sleeps for 1,000, ours / best peer", |rows| {
             let lead: Lead<'_> = Time::Cpu.lead(rows)?;
@@ -144,11 +141,14 @@ fn cpu_time(rows: &[Row], client: &str) -> Option<String> {
 
 fn cpu_lead(rows: &[Row], client: &str) -> Option<String> {
     let row: &Row = row_of(rows, client)?;
-    let ratio: Spread = row.cpu_ratio?;
-    Some(match row.cpu_standing {
-        Some(standing) => format!("{ratio}, {}", standing.word()),
-        None => ratio.to_string(),
-    })
+    Some(with_standing(row.cpu_ratio?.to_string(), row.cpu_standing))
+}
+
+fn with_standing(lead: String, standing: Option<Standing>) -> String {
+    match standing {
+        Some(standing) => format!("{lead}, {}", standing.word()),
+        None => lead,
+    }
 }
 
 /// The columns of [`details`], each with its meaning.
