@@ -401,10 +401,19 @@ async fn wedged() -> Result<(), Failed> {
             }
         }
     });
+    // Each of these deletes a queue on the connection that has consumed from it.
     let culprits = [
         "basic.cancel/after-the-queue-is-gone",
         "basic.cancel/from-the-server-when-the-queue-goes",
         "basic.cancel/not-from-the-server-without-the-capability",
+        "queue.race/bind",
+        "queue.race/commit",
+        "queue.race/consume",
+        "queue.race/get",
+        "queue.race/publish",
+        "queue.race/purge",
+        "queue.race/settle",
+        "queue.race/successor-of-an-exclusive-queue",
     ];
     let address = serve(node().await, fault).await;
     let found = run(address, &options, 4, &culprits).await;
