@@ -1,14 +1,19 @@
 //! How a subscription resumes after it has lost its consumer, its channel or its connection.
 
 use amqp_client::client::{Item, Settled};
-use amqp_client::codec::{MethodId, ReplyCode, basic, channel, connection, short};
+use amqp_client::codec::{Method, MethodId, ReplyCode, basic, channel, connection, short};
 use amqp_client::{Consume, StreamOffset, table};
 use amqp_tests::Peer;
+use amqp_tests::peer::Greeting;
+use amqp_tests::wire::Event;
 use tokio::io::DuplexStream;
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::*;
-use crate::scripted::{accept_consumer, connected, consume_ok, next_method, scripted};
+use crate::scripted::{
+    RPC_DEADLINE, accept_consumer, connected, consume_ok, next_method, scripted,
+};
 
 #[tokio::test]
 async fn a_consumer_resumes_or_its_stream_ends_with_an_error() {
@@ -186,6 +191,50 @@ async fn a_consumer_that_gets_no_answer_moves_to_the_spare_connection() {
     let mut spare = servers.accept().await;
     accept_consumer(&mut spare).await;
     until("the consumer", || client.health().is_ready()).await;
+}
+
+/// As a classic queue on a killed node does. No broker forces these pauses, so the workload on a
+/// cluster has no allowance for them, and this test expects the present result.
+#[tokio::test(start_paused = true)]
+async fn a_consumer_that_never_gets_an_answer_pauses_for_up_to_40_seconds() {
+    let (options, mut servers) = scripted();
+    let options = options.give_up_consuming(Duration::MAX);
+    let (client, mut peer) = tokio::join!(connect(options), servers.accept());
+    let (_subscription, _) = tokio::join!(consume(&client, "work"), accept_consumer(&mut peer));
+    drop(peer);
+
+    let (sender, mut attempts) = mpsc::unbounded_channel();
+    tokio::spawn(async move {
+        while let Some(peer) = servers.0.recv().await {
+            tokio::spawn(ignore_consumers(peer, sender.clone()));
+        }
+    });
+    let mut last = soon("an attempt", attempts.recv()).await.unwrap();
+    let mut longest = Duration::ZERO;
+    for _ in 0..300 {
+        let attempt = soon("an attempt", attempts.recv()).await.unwrap();
+        longest = longest.max(attempt - last - RPC_DEADLINE);
+        last = attempt;
+    }
+    // The pauses are random, and about one in six is longer than 30 seconds.
+    assert!((30..=40).contains(&longest.as_secs()), "{longest:?}");
+}
+
+/// Answers everything but basic.consume, and reports the time of each.
+async fn ignore_consumers(mut peer: Peer<DuplexStream>, attempts: mpsc::UnboundedSender<Instant>) {
+    peer.handshake(Greeting::default()).await;
+    loop {
+        let frame = match peer.next().await {
+            Event::Frame(frame) => frame,
+            Event::Silence(_) => continue,
+            _ => return,
+        };
+        match frame.method() {
+            Some(Method::BasicConsume(_)) => attempts.send(Instant::now()).unwrap(),
+            Some(method) => _ = peer.answer(frame.channel, &method).await,
+            None => {}
+        }
+    }
 }
 
 /// RabbitMQ refuses `no_ack` for a stream, but the protocol allows it.
