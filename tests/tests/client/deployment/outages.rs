@@ -175,6 +175,22 @@ async fn a_worker_starts_while_its_retry_queue_is_down() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stop_gives_back_a_message_that_waits_for_its_retry_queue() {
+    let (broker, client) = with_work(Quorum).await;
+    create(&broker, typed("work.retry", Classic)).await;
+    broker.queue("work.retry").make_unavailable();
+    let (running, seen) = start(client.worker("work")).await;
+    fill(&broker, 0..1);
+    seen.at_least(1).await;
+    let stopped = running.stop();
+    broker.queue("work").wait_for(1).await.unwrap();
+    broker.queue("work.retry").make_available();
+    stopped.await;
+    let queues = ["work", "work.retry", "work.retry.1", "work.parked"];
+    assert_eq!(queues.map(|name| broker.queue(name).ready()), [1, 0, 0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_declaration_that_fails_after_the_start_ends_the_worker() {
     let (broker, client) = with_work(Quorum).await;
     create(&broker, typed("work.retry", Classic)).await;

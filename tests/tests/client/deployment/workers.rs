@@ -278,6 +278,8 @@ async fn the_delay_changes_while_retries_wait(version: Version) {
         let running = running.await;
         queue.fill(message..message + 1).await;
         seen.at_least(calls).await;
+        // A worker consumes before a slow retry queue is made. A stop would then give the message back.
+        until("the ack", || client.metrics().unacked == 0).await;
         assert!(client.health().is_ready(), "{}", client.health());
         running.stop().await;
     }
