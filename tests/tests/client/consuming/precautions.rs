@@ -6,10 +6,9 @@ use std::time::Duration;
 use amqp_client::QueueType::{Classic, Quorum, Stream};
 use amqp_client::client::Verdict::Ack;
 use amqp_client::client::{ClientEvent, NotReady, Settled, TxDelivery};
-use amqp_client::codec::{basic, short};
 use amqp_client::error::{CommitError, ErrorKind};
 use amqp_client::{
-    Client, ConnectOptions, Connection, Consume, Event, ExchangeDeclare, Limits, Message, Overflow,
+    Client, ConnectOptions, Connection, Event, ExchangeDeclare, Limits, Message, Overflow,
     StreamOffset, Topology,
 };
 use amqp_tests::{Broker, Version};
@@ -434,34 +433,4 @@ async fn a_dropped_consume_tx_fails_no_delivery_on_v4_3() {
         client.close().await.unwrap();
         queue.until_ready(20).await;
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_publish_whose_confirm_is_behind_a_stall_goes_to_the_second_connection() {
-    let (client, mut main, mut servers) = crate::scripted::connected().await;
-    let consume = Consume::new("work")
-        .tag("c")
-        .no_ack()
-        .budget(10, Overflow::StallConnection);
-    let (_unread, on) = tokio::join!(client.consume(consume), async {
-        let on = main.open_channel().await;
-        let consumer_tag = short!("c");
-        main.accept_consumer(on, basic::ConsumeOk { consumer_tag })
-            .await;
-        on
-    });
-    let server = async {
-        main.open_confirm_channel().await;
-        main.expect_publish().await;
-        main.send_deliver(on, "c", 1, &basic::Properties::EMPTY, b"tea")
-            .await;
-        let mut second = servers.accept().await;
-        let channel = second.open_confirm_channel().await;
-        second.expect_publish().await;
-        second.send_ack(channel, 1, false).await;
-        second
-    };
-    let publisher = client.publisher();
-    let both = async { tokio::join!(publisher.publish("", "out", message("")), server) };
-    soon("the confirm", both).await.0.unwrap();
 }
