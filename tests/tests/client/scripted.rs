@@ -60,12 +60,16 @@ pub(crate) async fn connected() -> (Client, Peer<DuplexStream>, Servers) {
     (client, peer, servers)
 }
 
-/// A client whose server calls itself this version of RabbitMQ.
-pub(crate) async fn rabbitmq(version: &'static str) -> (Client, Server) {
-    let greeting = Greeting {
+pub(crate) fn greeting_of_rabbitmq(version: &'static str) -> Greeting {
+    Greeting {
         server_properties: table! { "product" => "RabbitMQ", "version" => version },
         ..Greeting::default()
-    };
+    }
+}
+
+/// A client whose server calls itself this version of RabbitMQ.
+pub(crate) async fn rabbitmq(version: &'static str) -> (Client, Server) {
+    let greeting = greeting_of_rabbitmq(version);
     let (options, mut servers) = scripted();
     let (client, peer) = tokio::join!(connect(options), servers.accept_as(greeting));
     (client, Server::new(peer))

@@ -4,22 +4,26 @@ use std::future::pending;
 use std::time::Duration;
 
 use amqp_client::client::{FailureReason, PublishFailure, Published};
-use amqp_client::codec::{basic, table};
+use amqp_client::codec::basic;
 use amqp_client::{Consume, Overflow};
 use amqp_tests::peer::Greeting;
 use tokio::time::{Instant, sleep};
 
-use crate::scripted::{accept_consumer, scripted};
+use crate::scripted::{accept_consumer, greeting_of_rabbitmq, scripted};
 use crate::support::*;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 #[tokio::test(start_paused = true)]
 async fn the_publish_goes_to_the_second_connection() {
-    for (version, nacks) in [("3.12.0", false), ("3.13.0", false), ("3.13.0", true)] {
-        let (result, seconds) = publish_into_a_stall(version, nacks).await;
-        assert!(result.is_ok(), "{version}, {nacks}: {result:?}");
-        assert_eq!(seconds, 2, "{version}, {nacks}");
+    for (greeting, nacks) in [
+        (Greeting::default(), false),
+        (greeting_of_rabbitmq("3.12.0"), false),
+        (greeting_of_rabbitmq("3.13.0"), false),
+        (greeting_of_rabbitmq("3.13.0"), true),
+    ] {
+        let case = format!("{:?}, {nacks}", greeting.server_properties);
+        let (result, seconds) = publish_into_a_stall(greeting, nacks).await;
+        assert!(result.is_ok(), "{case}: {result:?}");
+        assert_eq!(seconds, 2, "{case}");
     }
 }
 
@@ -27,7 +31,7 @@ async fn the_publish_goes_to_the_second_connection() {
 /// the old one.
 #[tokio::test(start_paused = true)]
 async fn before_3_13_a_nack_for_another_message_leaves_the_publish_to_its_deadline() {
-    let (result, seconds) = publish_into_a_stall("3.12.0", true).await;
+    let (result, seconds) = publish_into_a_stall(greeting_of_rabbitmq("3.12.0"), true).await;
     let reason = result.unwrap_err().reason;
     assert!(matches!(reason, FailureReason::Unknown(_)), "{reason:?}");
     assert_eq!(seconds, 30);
@@ -36,15 +40,11 @@ async fn before_3_13_a_nack_for_another_message_leaves_the_publish_to_its_deadli
 /// Publishes two messages on one channel. After a second the broker answers the first, and a
 /// delivery stalls the connection. Returns the result of the other, and the seconds that it took.
 async fn publish_into_a_stall(
-    version: &'static str,
+    greeting: Greeting,
     nacks: bool,
 ) -> (Result<Published, PublishFailure>, u64) {
-    let greeting = || Greeting {
-        server_properties: table! { "product" => "RabbitMQ", "version" => version },
-        ..Greeting::default()
-    };
     let (options, mut servers) = scripted();
-    let (client, mut main) = tokio::join!(connect(options), servers.accept_as(greeting()));
+    let (client, mut main) = tokio::join!(connect(options), servers.accept_as(greeting.clone()));
     let consume = Consume::new("work")
         .tag("c")
         .no_ack()
@@ -54,14 +54,14 @@ async fn publish_into_a_stall(
         let channel = main.open_confirm_channel().await;
         main.expect_publish().await;
         main.expect_publish().await;
-        sleep(SECOND).await;
+        sleep(Duration::from_secs(1)).await;
         match nacks {
             true => main.send_nack(channel, 1, false).await,
             false => main.send_ack(channel, 1, false).await,
         }
         main.send_deliver(on, "c", 1, &basic::Properties::EMPTY, b"tea")
             .await;
-        let mut second = servers.accept_as(greeting()).await;
+        let mut second = servers.accept_as(greeting).await;
         let channel = second.open_confirm_channel().await;
         second.expect_publish().await;
         second.send_ack(channel, 1, false).await;

@@ -36,10 +36,7 @@ struct Asked {
 }
 
 fn rabbitmq() -> Greeting {
-    Greeting {
-        server_properties: table! { "product" => "RabbitMQ", "version" => "4.0.0" },
-        ..Greeting::default()
-    }
+    crate::scripted::greeting_of_rabbitmq("4.0.0")
 }
 
 impl Server {
