@@ -130,16 +130,13 @@ impl Who {
 
     /// Why a call was refused.
     pub(crate) fn explain_usage(self, world: &World, what: &str, error: &UsageError) {
-        // No open-ok ever comes over a silent link, so those numbers stay taken.
-        let is_broken: bool = world.truth().connections[self.connection].broken;
         match error {
             UsageError::ConnectionClosed(closed) | UsageError::ChannelClosed(closed) => {
                 self.explain(world, what, closed);
             }
             UsageError::TooManyChannels { .. }
                 if world.truth().connections[self.connection]
-                    .open_timed_out_at
-                    .is_some_and(|at| is_broken || at.elapsed() <= world.plan.deadlines.rpc) => {}
+                    .has_open_under_way(world.plan.deadlines.rpc) => {}
             UsageError::NoChannel if self.is_closing(world) => {}
             error => self.fault(world, format_args!("{what} was refused: {error}")),
         }

@@ -109,6 +109,12 @@ fn a_commit_on_a_closing_connection_does_not_spin() {
     runner::run(SERVICES, 809_830..809_831);
 }
 
+/// In this seed opens wait behind a backlog of publishes, long after they have timed out.
+#[test]
+fn opens_behind_a_backlog_use_up_the_channel_numbers() {
+    runner::run(CONNECTIONS, 7_195_504_042_678..7_195_504_042_679);
+}
+
 #[test]
 fn the_client_tells_the_truth_and_ends_every_call() {
     let orders = [

@@ -1,6 +1,7 @@
 //! What the broker did. The client's reports are compared with it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use amqp_broker::protocol::Outcome;
 use tokio::time::Instant;
@@ -24,7 +25,23 @@ pub(crate) struct ConnectionTruth {
     /// The client's connection.close came.
     pub(crate) close_came: bool,
     /// When a channel.open last timed out. Its number stays taken, so the numbers can run out.
-    pub(crate) open_timed_out_at: Option<tokio::time::Instant>,
+    pub(crate) open_timed_out_at: Option<Instant>,
+    /// When the last channel.open came.
+    pub(crate) open_came_at: Option<Instant>,
+}
+
+impl ConnectionTruth {
+    /// Whether an open that has timed out after `deadline` may still hold its number. No client can
+    /// use that number again, because RabbitMQ ends a connection that opens a channel twice.
+    pub(crate) fn has_open_under_way(&self, deadline: Duration) -> bool {
+        self.open_timed_out_at.is_some_and(|timed_out| {
+            let is_behind_backlog: bool = self
+                .open_came_at
+                .is_none_or(|came| came + deadline < timed_out);
+            // No open-ok ever comes over a broken link.
+            self.broken || is_behind_backlog || timed_out.elapsed() <= deadline
+        })
+    }
 }
 
 #[derive(Debug, Default)]

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use amqp_broker::protocol::{Batch, ChannelId};
 use amqp_client::codec::{Frame, Limits, Method, MethodId, RawFrame};
 use bytes::{Buf, BytesMut};
+use tokio::time::Instant;
 
 use super::Desk;
 use super::channel::Channel;
@@ -99,7 +100,10 @@ impl Wire {
         }
         let line = self.lines.entry(number).or_default();
         match method {
-            Method::ChannelOpen(_) => *line = Line::default(),
+            Method::ChannelOpen(_) => {
+                *line = Line::default();
+                desk.world.truth().connections[desk.number].open_came_at = Some(Instant::now());
+            }
             Method::ChannelCloseOk(_) => line.closing = false,
             _ if line.closing => return,
             // A close waits for the answer to a commit, which cannot time out in a calm seed.
