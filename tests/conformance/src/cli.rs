@@ -9,6 +9,7 @@ mod fuzz;
 mod progress;
 mod queue_limits;
 mod text;
+mod under_way;
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};

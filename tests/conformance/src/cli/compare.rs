@@ -1,29 +1,30 @@
 //! The command `compare`.
 
+mod left_out;
 mod report;
 
 use std::convert::Infallible;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use amqp_broker::{DeprecatedFeature, Version};
 use clap::{Args, value_parser};
-use futures_util::{StreamExt as _, stream};
 
 use super::common::{BrokerUrl, factor, interrupt, jobs};
 use super::files::{ResultFiles, file};
 use super::progress::TICK;
 use super::{Complaint, broker_at, say, target, target_with};
-use crate::compare::features::{self, Features};
-use crate::compare::{Brokers, Case, Endpoint, Kind, Search};
+use crate::compare::features::{self, Features, QUEUE_TYPE};
+use crate::compare::{Brokers, Budget, Case, Endpoint, Kind, Search};
 use crate::context::PREFIX;
 use crate::fuzz::Broker;
 use crate::input;
 use crate::report::text::cut;
 use crate::target::Target;
-use report::{Compared, LeftOut, Report};
+use left_out::LeftOut;
+use report::{Compared, Report};
 
 /// The environment variable with the password for a URL of `--with` that has none.
 const WITH_PASSWORD: &str = "AMQP_CONFORMANCE_WITH_PASSWORD";
@@ -66,6 +67,9 @@ pub(super) struct CompareArguments {
     /// Leaves out all features but these.
     #[arg(long, value_name = "FEATURE,...", value_delimiter = ',', value_parser = feature)]
     only: Option<Vec<&'static str>>,
+    /// Fails the run if only one of the brokers refuses a feature. --without accepts such a feature.
+    #[arg(long)]
+    require_same_features: bool,
     /// How many sequences run side by side. Each has up to four connections to each broker.
     #[arg(long, value_name = "NUMBER", default_value_t = 16, value_parser = jobs)]
     jobs: usize,
@@ -80,12 +84,15 @@ pub(super) struct CompareArguments {
 }
 
 fn feature_names() -> String {
-    features::all().collect::<Vec<&str>>().join(", ")
+    let names = features::all().chain([QUEUE_TYPE]);
+    names.collect::<Vec<&str>>().join(", ")
 }
 
 /// The empty name makes `--only=` possible.
 fn feature(name: &str) -> Result<&'static str, String> {
-    let known: Option<&str> = features::all().chain([""]).find(|known| *known == name);
+    let known: Option<&str> = features::all()
+        .chain([QUEUE_TYPE, ""])
+        .find(|known| *known == name);
     known.ok_or_else(|| format!("the features are {}", feature_names()))
 }
 
@@ -96,7 +103,13 @@ impl CompareArguments {
     }
 
     /// The time counts from this call.
-    fn cases(&self, seed: u64, features: Features) -> impl Iterator<Item = Case> {
+    fn cases(&self, seed: u64, left_out: &[LeftOut]) -> impl Iterator<Item = Case> {
+        let is_refused = |feature| left_out.iter().any(|left_out| left_out.feature == feature);
+        let features: Features = features::all()
+            .filter(|feature| self.wants(feature) && !is_refused(*feature))
+            .collect();
+        let queue_types = left_out::queue_types(self, left_out);
+
         let began = Instant::now();
         let (count, seconds): (u64, u64) = match self.sequences {
             _ if self.steps.is_some() => (1, u64::MAX),
@@ -110,6 +123,7 @@ impl CompareArguments {
                 seed: seed.wrapping_add(index),
                 steps: self.steps.clone(),
                 features: features.clone(),
+                queue_types,
             })
     }
 }
@@ -216,30 +230,14 @@ async fn compare(
     out: &mut impl Write,
 ) -> Result<(), Complaint> {
     let began = Instant::now();
-    let mut features: Features = features::all()
-        .filter(|feature| arguments.wants(feature))
-        .collect();
-    let endpoints = brokers.live.iter().chain([&brokers.memory]);
-    for (endpoint, name) in endpoints.zip(report.labels()) {
-        let ask = async |feature: &'static str| {
-            Some((feature, features::lack(&endpoint.broker, feature).await?))
-        };
-        let answers = stream::iter(features.clone())
-            .map(ask)
-            .buffered(arguments.jobs);
-        let lacks: Vec<(&str, String)> = answers.flat_map(stream::iter).collect().await;
-        for (feature, reason) in lacks {
-            features.remove(feature);
-            let reason: String = format!("{name}: {}", cut(&reason, 300));
-            report.left_out.push(LeftOut { feature, reason });
-        }
-    }
-    let reduce_time = Duration::from_secs(arguments.reduce_seconds);
+    report.left_out = left_out::find(arguments, brokers, &report.labels()).await;
     let said: Result<(), Complaint> = say(out, &report.left_out_lines());
     if said.is_ok() {
-        let cases = arguments.cases(report.seed, features);
-        search.run(cases, reduce_time).await;
+        let cases = arguments.cases(report.seed, &report.left_out);
+        let budget = Budget::of_seconds(arguments.seconds.unwrap_or(u64::MAX));
+        search.run(cases, budget, arguments.reduce_seconds).await;
     }
+
     for endpoint in &brokers.live {
         endpoint.broker.sweep().await;
     }
@@ -261,16 +259,30 @@ fn finish(
     let complaint: Option<Complaint> = match &findings.obstacle {
         Some(obstacle) => Some(Complaint::unfit(obstacle)),
         None if search.stop.get() => Some(Complaint::new(1, "the run was interrupted")),
+        None if findings.kinds.is_empty() && findings.unexamined > 0 => Some(Complaint::new(
+            1,
+            "the brokers have differed, but the repetitions could not finish; try a higher --timeout-factor",
+        )),
         None => is_void.then(|| Complaint::new(1, "the run proves nothing: no message came")),
     };
     report.error = complaint.as_ref().map(|complaint| complaint.text.clone());
     report.add(arguments, targets, findings);
     // A file that cannot be written does not cost the text.
-    let written: Result<(), Complaint> = arguments.files.write(&report, || report.junit());
+    let written: Result<(), Complaint> = arguments.files.write(&report, || report.junit(arguments));
     say(out, &report.text(targets))?;
     written?;
+    let one_sided: Vec<&str> = report
+        .one_sided()
+        .map(|left_out| left_out.feature)
+        .collect();
     match complaint {
         Some(complaint) => Err(complaint),
+        None if arguments.require_same_features && !one_sided.is_empty() => {
+            let names = one_sided.join(",");
+            let text =
+                format!("the brokers have different features; --without {names} accepts that");
+            Err(Complaint::new(1, text))
+        }
         None if report.differences.is_empty() => Ok(ExitCode::SUCCESS),
         None => Ok(ExitCode::FAILURE),
     }

@@ -108,9 +108,14 @@ impl Cases {
         self.add(name, TestCaseStatus::skipped(), message);
     }
 
-    pub(super) fn into_xml(self, title: &str, seconds: f64) -> Result<String, SerializeError> {
+    /// The case of the run has all the time, because the others have none of their own.
+    pub(super) fn into_xml(mut self, title: &str, seconds: f64) -> Result<String, SerializeError> {
+        let time = Duration::from_secs_f64(seconds);
+        self.suite.test_cases[0].set_time(time);
+        self.suite.set_time(time);
+
         let mut whole = quick_junit::Report::new(escape::line(title));
-        whole.set_time(Duration::from_secs_f64(seconds));
+        whole.set_time(time);
         whole.add_test_suite(self.suite);
         whole.to_string()
     }
@@ -118,7 +123,7 @@ impl Cases {
     fn add(&mut self, name: &str, mut status: TestCaseStatus, message: &str) {
         status.set_message(escape::line(message));
         let mut case = TestCase::new(escape::line(name), status);
-        case.set_classname(self.command);
+        case.set_classname(self.command).set_time(Duration::ZERO);
         self.suite.add_test_case(case);
     }
 }

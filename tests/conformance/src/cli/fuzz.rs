@@ -16,11 +16,13 @@ use futures_util::{StreamExt as _, stream};
 use super::common::{BrokerUrl, factor, interrupt, jobs};
 use super::files::ResultFiles;
 use super::progress::TICK;
+use super::under_way;
 use super::{Complaint, PASSWORD, broker_at, say, target};
 use crate::control::Control;
 use crate::escape;
 use crate::fuzz::probe::choose_prefix;
 use crate::fuzz::{Broker, Case, Cause, Finding, Findings, Fuzzer, Outage, Script};
+use crate::incident::Lost;
 use crate::policy;
 use crate::preflight;
 use crate::report::text::cut;
@@ -265,6 +267,7 @@ async fn fuzz(
     let (restarts, took): (u64, Duration) = (fuzzer.broker.restarts.get(), began.elapsed());
     results.count(&findings, restarts, took);
     say(out, &report::sum(arguments, &findings, restarts, took))?;
+    let lost_in_the_search = loss(arguments, &fuzzer.broker).await;
     // Conversations that were under way can have found more causes than were asked for.
     let (shown, further) = findings.causes.split_at(causes.min(findings.causes.len()));
     show_reduced(arguments, fuzzer, shown, results, out).await?;
@@ -275,10 +278,18 @@ async fn fuzz(
     {
         return Err(Complaint::unfit(outage));
     }
-    if let Some(lost) = preflight::lost(fuzzer.broker.target, arguments.timeout_factor, false).await
-    {
+    if let Some(lost) = loss(arguments, &fuzzer.broker).await {
+        if lost_in_the_search.is_none() {
+            return Err(Complaint::unfit(format_args!(
+                "{lost} during the reduction"
+            )));
+        }
+        let last = findings.last.iter().flatten();
+        let under_way = |finding| report::under_way(arguments, fuzzer.broker.target, finding);
+        results.under_way = last.map(under_way).collect();
+        say(out, &under_way::text(&results.under_way))?;
         return Err(Complaint::unfit(format_args!(
-            "{lost}; --jobs 1 shows at which conversation"
+            "{lost}, which also fails innocent conversations; with --restart the run would go on"
         )));
     }
     searched.map_err(|outage| Complaint::new(1, outage))?;
@@ -299,6 +310,15 @@ async fn fuzz(
             format_args!("the run proves nothing: {what}"),
         )),
         None => Ok(ExitCode::SUCCESS),
+    }
+}
+
+/// With `--restart`, a broker that hangs is a failure of its conversation, and does not end the run.
+async fn loss(arguments: &FuzzArguments, broker: &Broker<'_>) -> Option<Lost> {
+    broker.check().await;
+    match arguments.restart {
+        Some(_) => preflight::lost(broker.target, arguments.timeout_factor, false).await,
+        None => broker.loss(),
     }
 }
 

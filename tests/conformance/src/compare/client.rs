@@ -12,7 +12,7 @@ use super::sequence::{Message, Mode, Name, Names, method, short};
 use super::socket::Socket;
 use super::working::{Channel, Held, WORK};
 use crate::fuzz::{Broker, probe};
-use crate::limit;
+use crate::{escape, limit};
 
 /// The channel that asks for the counts of queues.
 const PROBE: u16 = 2;
@@ -77,7 +77,13 @@ impl<'a> Client<'a> {
 
     /// Here and below, `None` means that the channel or the connection has ended. `seen` says why.
     async fn socket(&mut self, seen: &mut Seen) -> Option<&mut Socket> {
-        if self.socket.is_none() && !seen.has(Role::Outage) {
+        if let Some(lost) = self.endpoint.broker.loss() {
+            self.stop_run(lost.to_string(), seen);
+            return None;
+        } else if seen.has(Role::Outage) {
+            // The sequence ends with this move, and each further request might wait in vain.
+            return None;
+        } else if self.socket.is_none() {
             match Socket::open(&self.endpoint.broker).await {
                 Ok(socket) => self.socket = Some(socket),
                 Err(failure) if failure.found == "connection.close 530" => {
@@ -86,7 +92,10 @@ impl<'a> Client<'a> {
                         seen,
                     );
                 }
-                Err(failure) => self.give_up(format!("no connection: {}", failure.found), seen),
+                Err(failure) => {
+                    self.give_up(format!("no connection: {}", failure.found), seen)
+                        .await
+                }
             }
         }
         self.socket.as_mut()
@@ -185,7 +194,7 @@ impl<'a> Client<'a> {
             let (amqp_wire::Event::Frame(frame), Some(method)) = (&event, event.method()) else {
                 // Whether a connection is reset depends on what the broker had not read yet.
                 let event = if event.is_end() { Eof } else { event };
-                self.give_up(event.to_string(), seen);
+                self.give_up(event.to_string(), seen).await;
                 return None;
             };
             let number: u16 = frame.channel;
@@ -218,7 +227,7 @@ impl<'a> Client<'a> {
                 }
             }
         }
-        self.give_up("methods without end".to_owned(), seen);
+        self.give_up("methods without end".to_owned(), seen).await;
         None
     }
 
@@ -269,12 +278,14 @@ impl<'a> Client<'a> {
     }
 
     fn stop_run(&self, reason: String, seen: &mut Seen) {
-        seen.obstacle = Some(format!("{}: {reason}", self.endpoint.broker.target));
+        let text = format!("{}: {reason}", self.endpoint.broker.target);
+        seen.obstacle = Some(escape::line(&text));
     }
 
-    fn give_up(&mut self, reason: String, seen: &mut Seen) {
+    async fn give_up(&mut self, reason: String, seen: &mut Seen) {
         seen.note(&self.name, Event::new(Role::Outage, reason));
         self.forget_connection();
+        self.endpoint.broker.check().await;
     }
 
     fn forget_connection(&mut self) {
@@ -285,7 +296,8 @@ impl<'a> Client<'a> {
         let mut message = Message::default();
         if method.id().carries_content() {
             let Some((properties, body)) = self.socket.as_mut()?.content(WORK).await else {
-                self.give_up(format!("{} with broken content", method.id()), seen);
+                self.give_up(format!("{} with broken content", method.id()), seen)
+                    .await;
                 return None;
             };
             (message.properties, message.body) = (properties, body.into());

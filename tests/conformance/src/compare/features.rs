@@ -16,6 +16,18 @@ use crate::fuzz::{Broker, probe};
 
 pub(crate) type Features = BTreeSet<&'static str>;
 
+/// The argument that gives a queue its type. A run leaves it out like a feature, but it is no word
+/// of a kind, and `--only` keeps it.
+pub(crate) const QUEUE_TYPE: &str = "x-queue-type";
+
+/// Whether declarations may have the argument [`QUEUE_TYPE`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum QueueTypes {
+    Named,
+    /// All queues have the broker's default type.
+    Unnamed,
+}
+
 /// How to find out whether a broker has a feature.
 #[derive(Clone, Copy)]
 enum Probe {
@@ -100,8 +112,12 @@ pub(crate) fn all() -> impl Iterator<Item = &'static str> {
 
 /// Why the broker lacks this feature, if it refuses the plainest use. A fault in that use is no
 /// lack: the sequences show it as a difference.
-pub(crate) async fn lack(broker: &Broker<'_>, feature: &str) -> Option<String> {
-    let (_, how) = FEATURES.iter().find(|(name, _)| *name == feature)?;
+pub(crate) async fn lack(broker: &Broker<'_>, feature: &str, types: QueueTypes) -> Option<String> {
+    let of_types = &(QUEUE_TYPE, Argument(Classic, QUEUE_TYPE, "classic"));
+    let (_, how) = FEATURES
+        .iter()
+        .chain([of_types])
+        .find(|(name, _)| *name == feature)?;
     let queue: Name = short(&broker.new_prefix());
     let lack: probe::Lack = match *how {
         Nothing => None,
@@ -110,7 +126,10 @@ pub(crate) async fn lack(broker: &Broker<'_>, feature: &str) -> Option<String> {
         Argument(queue_type, key, text) => {
             let number: Option<Value<'_>> = text.parse::<i32>().ok().map(Value::from);
             let flag: Option<Value<'_>> = text.parse::<bool>().ok().map(Value::from);
-            let mut arguments: Table<'static> = table! { "x-queue-type" => queue_type.name() };
+            let mut arguments: Table<'static> = table! { QUEUE_TYPE => queue_type.name() };
+            if (queue_type, types) == (Classic, QueueTypes::Unnamed) {
+                arguments.remove(QUEUE_TYPE);
+            }
             arguments.remove(key);
             arguments.extend([(short(key), number.or(flag).unwrap_or(text.into()))]);
             let declare = method!(queue::Declare {
@@ -125,9 +144,10 @@ pub(crate) async fn lack(broker: &Broker<'_>, feature: &str) -> Option<String> {
 }
 
 /// Takes all other features out of the sequence. Returns those that it still uses.
-pub(super) fn keep(allowed: &Features, sequence: &mut Sequence) -> Features {
+pub(super) fn keep(allowed: &Features, types: QueueTypes, sequence: &mut Sequence) -> Features {
     let mut filter = Filter {
         allowed,
+        types,
         used: Features::new(),
         first: BTreeMap::new(),
         tags: Vec::new(),
@@ -150,6 +170,7 @@ pub(super) fn keep(allowed: &Features, sequence: &mut Sequence) -> Features {
 
 struct Filter<'a> {
     allowed: &'a Features,
+    types: QueueTypes,
     used: Features,
     /// The first declaration of each name.
     first: BTreeMap<Name, queue::Declare<'static>>,
@@ -174,8 +195,9 @@ impl Filter<'_> {
     }
 
     fn arguments(&mut self, arguments: &mut Table<'static>) {
-        retain(arguments, |key| {
-            key == "x-queue-type" || self.keeps(of_argument(key))
+        retain(arguments, |key| match key {
+            QUEUE_TYPE => self.types == QueueTypes::Named,
+            _ => self.keeps(of_argument(key)),
         });
     }
 
@@ -265,7 +287,9 @@ impl Filter<'_> {
 
     fn queue(&mut self, declare: &mut queue::Declare<'static>) {
         let queue_type = QueueType::of(declare);
-        if queue_type != Classic && !self.keeps(queue_type.name()) {
+        if queue_type != Classic
+            && (self.types == QueueTypes::Unnamed || !self.keeps(queue_type.name()))
+        {
             retain(&mut declare.arguments, |key| {
                 OF_CLASSIC_QUEUES.contains(&of_argument(key))
             });

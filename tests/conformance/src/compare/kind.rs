@@ -44,6 +44,11 @@ impl Class {
     pub(crate) fn summary(self) -> &'static str {
         CLASSES[self as usize].2
     }
+
+    /// Whether the brokers are in different states after such a difference.
+    pub(super) fn is_divergence(self) -> bool {
+        self <= Self::Queues
+    }
 }
 
 /// A class, and words that narrow it: a header, a method, or the features that it takes.
@@ -73,6 +78,11 @@ impl Kind {
             self.words.insert(word.to_lowercase());
         }
         self
+    }
+
+    /// Whether it has no words, and so covers its whole class.
+    pub(super) fn is_bare(&self) -> bool {
+        self.words.is_empty()
     }
 
     /// Whether the other kind is this one, or a narrower one.

@@ -2,11 +2,12 @@
 //!
 //! From the bottom: `generator` makes a `sequence`, and `features` thins it out. A `player` plays
 //! it on one broker, with several of `client`. `play` keeps the players in step and compares what
-//! they have `seen`. `search` does that for many seeds, and sorts the differences by `kind`.
+//! they have `seen`. `search` does that for many seeds, and its `findings` are sorted by `kind`.
 
 mod client;
 mod describe;
 pub(crate) mod features;
+mod findings;
 mod generator;
 mod kind;
 mod play;
@@ -18,6 +19,7 @@ mod socket;
 mod working;
 
 pub(crate) use client::Endpoint;
+pub(crate) use findings::Findings;
 pub(crate) use kind::Kind;
 pub(crate) use play::{Brokers, Case};
-pub(crate) use search::{Findings, Search};
+pub(crate) use search::{Budget, Search};

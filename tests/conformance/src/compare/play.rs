@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use amqp_codec::Method;
 use futures_util::future::join_all;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::client::Endpoint;
-use super::features::{self, Features};
+use super::features::{self, Features, QueueTypes};
 use super::generator::generate;
 use super::kind::{Class, Kind};
 use super::player::{Move, Player};
@@ -35,6 +35,7 @@ pub(crate) struct Case {
     /// The numbers of its steps. `None` stands for all.
     pub(crate) steps: Option<Vec<usize>>,
     pub(crate) features: Features,
+    pub(crate) queue_types: QueueTypes,
 }
 
 impl Case {
@@ -49,12 +50,12 @@ impl Case {
     }
 
     /// The sequence, and the features that it uses.
-    fn sequence(&self, names: &Names) -> (Sequence, Features) {
+    pub(super) fn sequence(&self, names: &Names) -> (Sequence, Features) {
         let mut sequence: Sequence = generate(self.seed, names);
         if let Some(numbers) = &self.steps {
             sequence.steps.retain(|step| numbers.contains(&step.number));
         }
-        let used: Features = features::keep(&self.features, &mut sequence);
+        let used: Features = features::keep(&self.features, self.queue_types, &mut sequence);
         (sequence, used)
     }
 }
@@ -76,6 +77,8 @@ pub(crate) struct Difference {
     pub(super) place: Option<QueueType>,
     /// Whether the symptom says too little, so that the features of the case complete the kind.
     pub(super) needs_features: bool,
+    /// How and when it has shown, as one word. It completes a kind that has no other word.
+    moment: String,
     /// The steps that were played, and the features that they use.
     pub(crate) case: Case,
     /// Groups of steps that are probably not needed.
@@ -93,18 +96,26 @@ impl Difference {
         (self.symptom.clone(), self.place)
     }
 
+    /// It is never a bare class, which would hide or accept every difference of that class.
     pub(crate) fn kind(&self) -> Kind {
-        match self.needs_features {
-            true => self.with_features(),
-            false => self.symptom.clone(),
+        let features = self.case.features.iter().copied();
+        let kind = self
+            .symptom
+            .clone()
+            .with(features.filter(|_| self.needs_features));
+        match kind.is_bare() {
+            true => kind.with([self.moment.as_str()]),
+            false => kind,
         }
     }
 
+    pub(super) fn with_moment(&self) -> Kind {
+        self.kind().with([self.moment.as_str()])
+    }
+
     /// The narrowest kind that it may be of.
-    pub(super) fn with_features(&self) -> Kind {
-        self.symptom
-            .clone()
-            .with(self.case.features.iter().copied())
+    pub(super) fn narrowest_kind(&self) -> Kind {
+        self.with_moment().with(self.case.features.iter().copied())
     }
 }
 
@@ -114,15 +125,25 @@ pub(super) struct Outcome {
     pub(super) differences: Vec<Difference>,
     pub(super) moves: u64,
     pub(super) deliveries: u64,
-    /// A connection has failed, so a broker may be gone.
-    pub(super) had_outage: bool,
+    /// A connection has failed, the time has run out, or the run has been stopped.
+    pub(super) is_cut_short: bool,
     pub(super) obstacle: Option<String>,
+    /// The case with the features that it uses, and its last moves in words, if it has made any.
+    pub(super) played: Option<(Case, Vec<String>)>,
 }
 
 impl Outcome {
-    pub(super) fn difference(mut self, symptom: &Kind) -> Option<Difference> {
-        self.differences.retain(|found| found.symptom == *symptom);
-        self.differences.pop()
+    pub(super) fn difference(&self, symptom: &Kind) -> Option<&Difference> {
+        self.differences
+            .iter()
+            .find(|found| found.symptom == *symptom)
+    }
+
+    /// The difference after which the brokers were in different states.
+    pub(super) fn divergence(&self) -> Option<&Difference> {
+        self.differences
+            .iter()
+            .find(|found| found.symptom.class.is_divergence())
     }
 }
 
@@ -131,6 +152,15 @@ pub(crate) struct Brokers<'a> {
     /// One or two. A single one is compared with `memory`.
     pub(crate) live: Vec<Endpoint<'a>>,
     pub(crate) memory: Endpoint<'a>,
+}
+
+impl Brokers<'_> {
+    /// Says which broker is known to be lost, and how.
+    pub(super) fn loss(&self) -> Option<String> {
+        self.live.iter().find_map(|Endpoint { broker, .. }| {
+            Some(format!("{}: {}", broker.target, broker.loss()?))
+        })
+    }
 }
 
 struct Game<'a> {
@@ -155,16 +185,17 @@ enum Then {
     End,
 }
 
-/// Plays the case until its end, until the brokers are in different states, or until `stop` is
-/// set. Then it deletes what it has declared.
+/// Plays the case until its end, until the brokers are in different states, until `stop` is set,
+/// or for this `time`. Then it deletes what it has declared.
 pub(super) async fn play(
     brokers: &Brokers<'_>,
     case: &Case,
     pace: Pace,
+    time: Duration,
     stop: &Cell<bool>,
 ) -> Outcome {
     let names: Names = names_on(&brokers.memory);
-    let steps: Vec<Step> = case.sequence(&names).0.steps;
+    let (sequence, features) = case.sequence(&names);
     let player = |endpoint| {
         let names: Names = names_on(endpoint);
         Player::new(endpoint, names.clone(), case.sequence(&names).0)
@@ -180,17 +211,17 @@ pub(super) async fn play(
         moves: Vec::new(),
         outcome: Outcome::default(),
     };
-    let (mut trial, mut then): (Option<Trial>, Then) = (None, Then::NextStep);
-    for (index, step) in steps.iter().enumerate() {
-        if then == Then::End || stop.get() {
-            break;
-        } else if std::mem::replace(&mut trial, step.trial) != step.trial {
-            (game.numbers, game.moves) = (Vec::new(), Vec::new());
-        } else if then == Then::NextTrial {
-            continue;
-        }
-        then = game.step(index, step).await;
+
+    let is_complete = timeout(time, game.steps(&sequence.steps, stop)).await == Ok(true);
+    game.outcome.is_cut_short |= !is_complete;
+    if !game.moves.is_empty() {
+        let case = Case {
+            features,
+            ..case.clone()
+        };
+        game.outcome.played = Some((case, game.moves));
     }
+
     game.live.push(game.memory);
     join_all(game.live.into_iter().map(Player::clean_up)).await;
     game.outcome
@@ -212,6 +243,24 @@ impl<'a> Game<'a> {
 
     fn views(&self) -> [&Seen; 2] {
         [&self.live[0], self.live.get(1).unwrap_or(&self.memory)].map(|player| &player.seen)
+    }
+
+    /// Returns false if `stop` has ended it.
+    async fn steps(&mut self, steps: &[Step], stop: &Cell<bool>) -> bool {
+        let (mut trial, mut then) = (None, Then::NextStep);
+        for (index, step) in steps.iter().enumerate() {
+            if then == Then::End {
+                break;
+            } else if stop.get() {
+                return false;
+            } else if std::mem::replace(&mut trial, step.trial) != step.trial {
+                (self.numbers, self.moves) = (Vec::new(), Vec::new());
+            } else if then == Then::NextTrial {
+                continue;
+            }
+            then = self.step(index, step).await;
+        }
+        true
     }
 
     async fn step(&mut self, index: usize, step: &Step) -> Then {
@@ -265,7 +314,7 @@ impl<'a> Game<'a> {
         let deliveries: usize = one.texts(&[Role::Message]).len();
         let had_outage = one.has(Role::Outage) || other.has(Role::Outage);
         self.outcome.obstacle = one.obstacle.clone().or(other.obstacle.clone());
-        self.outcome.had_outage |= had_outage;
+        self.outcome.is_cut_short |= had_outage || self.outcome.obstacle.is_some();
         if self.outcome.obstacle.is_some() {
             return Then::End;
         }
@@ -314,6 +363,11 @@ impl<'a> Game<'a> {
         let trial: Option<Trial> = trial.filter(|_| needs_features || class == Class::ReplyCode);
         let kind: Kind = Kind::new(class).with([word, trial.map_or("", |trial| trial.subject)]);
         let place: Option<QueueType> = self.live[0].place_of_difference(self.views()[1]);
+        let [one, other] = self.views().map(|seen| seen.texts(&[Role::Message]));
+        let moment = match class {
+            Class::Messages if one == other => format!("ready-after-{verb}"),
+            _ => format!("after-{verb}"),
+        };
         let known: &mut Vec<Difference> = &mut self.outcome.differences;
         if known.len() < DIFFERENCES_MAX && known.iter().all(|known| known.symptom != kind) {
             let mut case: Case = self.case.clone();
@@ -324,6 +378,7 @@ impl<'a> Game<'a> {
                 symptom: kind,
                 place: place.filter(|_| matches!(class, Class::Messages | Class::Order)),
                 needs_features,
+                moment,
                 case,
                 doubtful: doubtful(&sequence, &symptom.answers.join(" ")),
                 moves: self.moves.clone(),

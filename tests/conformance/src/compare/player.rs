@@ -8,6 +8,7 @@ mod races;
 use std::collections::{BTreeMap, BTreeSet};
 
 use amqp_codec::{Method, queue, table};
+use futures_util::future::join_all;
 
 use super::client::{Client, Endpoint};
 use super::describe;
@@ -313,15 +314,15 @@ impl<'a> Player<'a> {
     }
 
     pub(super) async fn disconnect(&mut self) {
-        for client in &mut self.clients {
-            client.close().await;
-        }
+        join_all(self.clients.iter_mut().map(Client::close)).await;
     }
 
     pub(super) async fn clean_up(mut self) {
         self.disconnect().await;
         let leftovers: Vec<Leftover> = self.leftovers.into_iter().collect();
-        self.endpoint.broker.clean_up(&leftovers).await;
+        if self.endpoint.broker.clean_up(&leftovers).await.is_none() {
+            self.endpoint.broker.check().await;
+        }
     }
 }
 

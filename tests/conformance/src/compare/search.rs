@@ -12,16 +12,18 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use tokio::sync::Semaphore;
 
-use super::features::{self, Features};
+use super::features;
+use super::findings::{Findings, Tally};
 use super::kind::Kind;
 use super::play::{Brokers, Case, Difference, Group, Outcome, Pace, play};
-use crate::preflight;
 
 const FAST: Pace = pace(300, 0);
 const SLOW: Pace = pace(1000, 10);
 const SLOWEST: Pace = pace(3000, 40);
 /// After so many sequences, their differences are examined.
 const ROUND: usize = 500;
+/// How long a sequence may go on beyond its [`Budget`]. Only a broker that drips needs this limit.
+const OVERTIME: Duration = Duration::from_secs(30);
 
 /// Differences beyond so many kinds are only counted.
 const KINDS_MAX: usize = 200;
@@ -33,82 +35,37 @@ const fn pace(patience: u64, pause: u64) -> Pace {
     }
 }
 
-#[derive(Debug)]
-pub(crate) struct Finding {
-    pub(crate) example: Difference,
-    /// Whether the reduction has come to its end. Otherwise the kind may have needless words.
-    pub(crate) is_reduced: bool,
-    pub(crate) sequences: u64,
+/// The time that a part of the run has.
+#[derive(Clone, Copy)]
+pub(crate) struct Budget {
+    began: Instant,
+    time: Duration,
 }
 
-#[derive(Debug, Default)]
-pub(crate) struct Findings {
-    pub(crate) sequences: u64,
-    pub(crate) moves: u64,
-    pub(crate) deliveries: u64,
-    pub(crate) kinds: BTreeMap<Kind, Finding>,
-    /// How often each accepted kind has come.
-    pub(crate) accepted: BTreeMap<Kind, u64>,
-    /// Differences that went away at a slower pace.
-    pub(crate) by_timing: u64,
-    /// Differences that wait to be examined, or for which there was no time.
-    pub(crate) unexamined: u64,
-    /// Why the run could not go on.
-    pub(crate) obstacle: Option<String>,
-}
-
-impl Findings {
-    /// Whether a wider kind has been found, so that a further reduction would add nothing.
-    fn explains(&self, kind: &Kind) -> bool {
-        self.kinds.keys().any(|known| known.covers(kind))
-    }
-
-    fn examples(&self, group: Group) -> impl Iterator<Item = &Difference> {
-        let examples = self.kinds.values().map(|finding| &finding.example);
-        examples.filter(move |example| example.group() == group)
-    }
-
-    /// Takes the difference of a group that is least like its known kinds, since that may have
-    /// another cause. Of several it takes the shortest, which is the cheapest to reduce.
-    fn take_next(&self, alike: &mut Vec<Difference>) -> Option<Difference> {
-        let known: Features = self
-            .examples(alike.first()?.group())
-            .flat_map(|example| example.case.features.clone())
-            .collect();
-        let index: usize = (0..alike.len()).min_by_key(|&index| {
-            let Difference { case, moves, .. } = &alike[index];
-            (case.features.intersection(&known).count(), moves.len())
-        })?;
-        Some(alike.swap_remove(index))
-    }
-
-    /// Counts the difference if its kind is accepted or known.
-    fn absorb(&mut self, difference: &Difference) -> bool {
-        let narrowest: Kind = difference.with_features();
-        let known = self.kinds.iter_mut().filter_map(|(kind, finding)| {
-            let is_alike = finding.example.symptom.covers(&difference.symptom);
-            is_alike.then_some((kind, &mut finding.sequences))
-        });
-        let mut all = self.accepted.iter_mut().chain(known);
-        let found = all.find(|(kind, _)| kind.covers(&narrowest));
-        found.map(|(_, count)| *count += 1).is_some()
-    }
-
-    /// The new kind takes the place of the narrower ones.
-    fn add(&mut self, example: Difference, is_reduced: bool) {
-        if !self.absorb(&example) {
-            let kind: Kind = example.kind();
-            let narrower = self.kinds.iter().filter(|(known, _)| kind.covers(known));
-            let finding = Finding {
-                sequences: narrower.fold(1, |sum, (_, known)| sum + known.sequences),
-                example,
-                is_reduced,
-            };
-            self.kinds.retain(|known, _| !kind.covers(known));
-            self.kinds.insert(kind, finding);
+impl Budget {
+    /// The time counts from this call.
+    pub(crate) fn of_seconds(seconds: u64) -> Self {
+        Self {
+            began: Instant::now(),
+            time: Duration::from_secs(seconds),
         }
     }
+
+    fn left(self) -> Duration {
+        self.time.saturating_sub(self.began.elapsed())
+    }
 }
+
+/// The examination of the differences of one round.
+struct Examination {
+    /// The time for reductions. Beyond it, one difference of each group is still confirmed.
+    budget: Budget,
+    /// Set when a repetition could not run after that time, since each further one might wait too.
+    is_abandoned: Cell<bool>,
+}
+
+/// A repetition could not run to its last step, so it shows nothing.
+struct Inconclusive;
 
 pub(crate) struct Search<'a> {
     /// Once this is set, each sequence ends after its present step, and cleans up.
@@ -128,9 +85,8 @@ impl<'a> Search<'a> {
         timeout_factor: f64,
     ) -> Self {
         let mut findings = Findings::default();
-        findings
-            .accepted
-            .extend(accepted.into_iter().zip(std::iter::repeat(0)));
+        let unseen = accepted.into_iter().map(|kind| (kind, Tally::default()));
+        findings.accepted.extend(unseen);
         Self {
             stop: Cell::new(false),
             findings: RefCell::new(findings),
@@ -141,109 +97,159 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// After each round of sequences, it reduces for at most `reduce_time`.
-    pub(crate) async fn run(&self, cases: impl Iterator<Item = Case>, reduce_time: Duration) {
+    /// After each round of sequences, it reduces for at most `reduce_seconds`.
+    pub(crate) async fn run(
+        &self,
+        cases: impl Iterator<Item = Case>,
+        budget: Budget,
+        reduce_seconds: u64,
+    ) {
         let mut cases = cases.take_while(|_| !self.stop.get()).peekable();
         while cases.peek().is_some() {
-            let mut groups: BTreeMap<Group, Vec<Difference>> = BTreeMap::new();
-            let mut outcomes = stream::iter(cases.by_ref().take(ROUND))
-                .map(async |case| self.attempt(&case, FAST).await)
-                .buffer_unordered(self.jobs);
-            while let Some(outcome) = outcomes.next().await {
-                let mut findings = self.findings.borrow_mut();
-                findings.sequences += 1;
-                findings.moves += outcome.moves;
-                findings.deliveries += outcome.deliveries;
-                for difference in outcome.differences {
-                    if !findings.absorb(&difference) {
-                        findings.unexamined += 1;
-                        let group: Group = difference.group();
-                        groups.entry(group).or_default().push(difference);
-                    }
-                }
-            }
-            let began = Instant::now();
-            let has_time = || began.elapsed() < reduce_time && !self.stop.get();
-            let examine = |alike| self.examine_all(alike, &has_time);
+            let groups = self.play_round(cases.by_ref().take(ROUND), budget).await;
+
+            let examination = Examination {
+                budget: Budget::of_seconds(reduce_seconds),
+                is_abandoned: Cell::new(false),
+            };
+            let examine = |alike| self.examine_all(alike, &examination);
             join_all(groups.into_values().map(examine)).await;
+            self.findings.borrow_mut().end_round();
         }
+
+        // The last sequences may have cost a broker without noticing it.
+        for endpoint in &self.brokers.live {
+            endpoint.broker.check().await;
+        }
+        self.stop_at(self.brokers.loss());
     }
 
-    async fn attempt(&self, case: &Case, mut pace: Pace) -> Outcome {
-        pace.patience = pace.patience.mul_f64(self.timeout_factor);
-        pace.pause = pace.pause.mul_f64(self.timeout_factor);
-        let mut outcome: Outcome = play(self.brokers, case, pace, &self.stop).await;
-        for endpoint in &self.brokers.live {
-            let (target, seed) = (endpoint.broker.target, case.seed);
-            // A busy broker is not lost, so this waits three times as long as the suite.
-            if outcome.had_outage
-                && let Some(lost) = preflight::lost(target, 3.0 * self.timeout_factor, false).await
-            {
-                outcome.obstacle = Some(format!(
-                    "{target}: {lost} during seed {seed}; if a sequence did that, --jobs 1 shows which"
-                ));
+    /// Returns the differences whose kinds are neither known nor accepted.
+    async fn play_round(
+        &self,
+        cases: impl Iterator<Item = Case>,
+        budget: Budget,
+    ) -> BTreeMap<Group, Vec<Difference>> {
+        let mut groups = BTreeMap::<Group, Vec<Difference>>::new();
+        let mut outcomes = stream::iter(cases)
+            .map(async |case| self.attempt(&case, FAST, budget).await)
+            .buffer_unordered(self.jobs);
+
+        while let Some(outcome) = outcomes.next().await {
+            let mut findings = self.findings.borrow_mut();
+            findings.sequences += 1;
+            findings.moves += outcome.moves;
+            findings.deliveries += outcome.deliveries;
+            for difference in outcome.differences {
+                if !findings.absorb(&difference) {
+                    findings.unexamined += 1;
+                    let group = difference.group();
+                    groups.entry(group).or_default().push(difference);
+                }
             }
         }
-        if let Some(obstacle) = outcome.obstacle.take() {
-            self.findings.borrow_mut().obstacle.get_or_insert(obstacle);
-            self.stop.set(true);
+        groups
+    }
+
+    async fn attempt(&self, case: &Case, mut pace: Pace, budget: Budget) -> Outcome {
+        pace.patience = pace.patience.mul_f64(self.timeout_factor);
+        pace.pause = pace.pause.mul_f64(self.timeout_factor);
+        let overtime = OVERTIME.mul_f64(self.timeout_factor);
+        let time = budget.left().saturating_add(overtime);
+        let mut outcome = play(self.brokers, case, pace, time, &self.stop).await;
+
+        if let Some(loss) = self.brokers.loss() {
+            // What a broker says while it dies is no answer to these steps.
+            (outcome.differences, outcome.is_cut_short) = (Vec::new(), true);
+            let under_way = &mut self.findings.borrow_mut().under_way;
+            under_way.extend(outcome.played.take());
+            outcome.obstacle = Some(loss);
         }
+        self.stop_at(outcome.obstacle.take());
         outcome
     }
 
-    /// Plays the case, and returns its difference with this symptom.
-    async fn repeat(&self, case: &Case, symptom: &Kind, pace: Pace) -> Option<Difference> {
-        let _slot = self.slots.acquire().await;
-        self.attempt(case, pace).await.difference(symptom)
+    fn stop_at(&self, obstacle: Option<String>) {
+        if let Some(obstacle) = obstacle {
+            self.findings.borrow_mut().obstacle.get_or_insert(obstacle);
+            self.stop.set(true);
+        }
     }
 
-    async fn examine_all(&self, mut alike: Vec<Difference>, has_time: &impl Fn() -> bool) {
+    fn has_time(&self, examination: &Examination) -> bool {
+        !examination.budget.left().is_zero() && !self.stop.get()
+    }
+
+    /// Plays the case of a difference again. Returns that difference, or else another one that has
+    /// ended the case. `None` means that the brokers have agreed to the end.
+    async fn repeat(
+        &self,
+        Difference { case, symptom, .. }: &Difference,
+        pace: Pace,
+        examination: &Examination,
+    ) -> Result<Option<Difference>, Inconclusive> {
+        let _slot = self.slots.acquire().await;
+        if examination.is_abandoned.get() {
+            return Err(Inconclusive);
+        }
+
+        let outcome = self.attempt(case, pace, examination.budget).await;
+        let shown = outcome.difference(symptom);
+        if shown.is_none() && outcome.is_cut_short {
+            examination.is_abandoned.set(!self.has_time(examination));
+            return Err(Inconclusive);
+        }
+        Ok(shown.or(outcome.divergence()).cloned())
+    }
+
+    async fn examine_all(&self, mut alike: Vec<Difference>, examination: &Examination) {
         let next = || self.findings.borrow().take_next(&mut alike);
         for difference in std::iter::from_fn(next) {
-            if self.examine(difference, has_time).await {
+            if self.examine(difference, examination).await.is_ok() {
                 self.findings.borrow_mut().unexamined -= 1;
             }
         }
     }
 
-    /// Returns whether it has come to a result.
-    async fn examine(&self, first: Difference, has_time: &impl Fn() -> bool) -> bool {
-        let symptom: &Kind = &first.symptom;
+    /// Counts the difference under a kind, or as one that came from timing.
+    async fn examine(
+        &self,
+        first: Difference,
+        examination: &Examination,
+    ) -> Result<(), Inconclusive> {
         // Without a reduction, a second example of a group would only be noise.
         let has_example = || self.findings.borrow().examples(first.group()).count() > 0;
-        let is_noise = || !has_time() && has_example();
+        let is_noise = || !self.has_time(examination) && has_example();
         if self.findings.borrow_mut().absorb(&first) {
-            return true;
+            return Ok(());
         } else if self.stop.get() || self.findings.borrow().kinds.len() >= KINDS_MAX || is_noise() {
-            return false;
+            return Err(Inconclusive);
         }
-        if let Some(whole) = self.repeat(&first.case, symptom, SLOW).await {
-            let (reduced, is_reduced): (Difference, bool) =
-                self.reduce(whole.clone(), has_time).await;
+
+        if let Some(whole) = self.repeat(&first, SLOW, examination).await? {
+            let (reduced, is_reduced) = self.reduce(whole, examination).await;
             if !is_reduced && self.findings.borrow_mut().absorb(&reduced) {
-                return true;
+                return Ok(());
             } else if !is_reduced && is_noise() {
-                return false;
+                return Err(Inconclusive);
             }
+
             // A slow answer can have misled the reduction.
-            for (case, is_reduced) in [(reduced.case, is_reduced), (whole.case, false)] {
-                if let Some(example) = self.repeat(&case, symptom, SLOWEST).await {
+            for (candidate, is_reduced) in [(&reduced, is_reduced), (&first, false)] {
+                if let Some(example) = self.repeat(candidate, SLOWEST, examination).await? {
+                    let is_reduced = is_reduced && example.symptom == candidate.symptom;
                     self.findings.borrow_mut().add(example, is_reduced);
-                    return true;
+                    return Ok(());
                 }
             }
         }
-        self.findings.borrow_mut().by_timing += u64::from(!self.stop.get());
-        !self.stop.get()
+        self.findings.borrow_mut().by_timing += 1;
+        Ok(())
     }
 
     /// Leaves out features and steps, first in groups and then one by one, as long as the symptom
     /// remains. Also returns whether it has come to the end of that.
-    async fn reduce(
-        &self,
-        mut best: Difference,
-        has_time: &impl Fn() -> bool,
-    ) -> (Difference, bool) {
+    async fn reduce(&self, mut best: Difference, examination: &Examination) -> (Difference, bool) {
         use Cut::{Doubtful, Features, Steps};
         let groups = [Doubtful, Features(9), Features(3), Steps(3)];
         let singles = [Features(1), Steps(1)].into_iter().cycle();
@@ -253,11 +259,11 @@ impl<'a> Search<'a> {
             for fewer in cut.cases(&best) {
                 let case: Case = fewer.common(&best.case);
                 let _slot = self.slots.acquire().await;
-                if !has_time() || self.findings.borrow().explains(&best.kind()) {
+                if !self.has_time(examination) || self.findings.borrow().explains(&best) {
                     return (best, false);
                 } else if case != best.case {
-                    let outcome: Outcome = self.attempt(&case, FAST).await;
-                    best = outcome.difference(&best.symptom).unwrap_or(best);
+                    let outcome = self.attempt(&case, FAST, examination.budget).await;
+                    best = outcome.difference(&best.symptom).cloned().unwrap_or(best);
                 }
             }
             let is_in_vain = matches!(cut, Features(1) | Steps(1)) && best.case == before;

@@ -191,6 +191,10 @@ impl Seen {
         if parts.is_empty() {
             parts.push("no client gets anything".to_owned());
         }
+        // After an outage, nobody has asked for the queues.
+        if self.has(Role::Outage) || other.has(Role::Outage) {
+            return parts.join("; ");
+        }
         let queues: BTreeSet<&String> = self.counts.keys().chain(other.counts.keys()).collect();
         let number =
             |count: Option<u32>| count.map_or("unknown".to_owned(), |count| count.to_string());

@@ -4,12 +4,13 @@ use std::cell::Cell;
 use std::io;
 use std::time::Duration;
 
-use tokio::sync::{RwLock, RwLockReadGuard};
+use tokio::sync::{Mutex, RwLock, RwLockReadGuard};
 use tokio::time::{sleep, timeout};
 
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::control::Control;
+use crate::incident::Lost;
 use crate::leftovers::{Leftovers, delete};
 use crate::policy::{self, Demand};
 use crate::record::Leftover;
@@ -22,6 +23,8 @@ use crate::{Failure, preflight};
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 /// How long a broker may take to start, after the command has returned.
 const START_UP: Duration = Duration::from_secs(60);
+/// A busy broker must not be given up, so it has so many times as long to answer as in the suite.
+const BUSY_FACTOR: f64 = 3.0;
 
 /// Why a conversation has no verdict.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -37,8 +40,8 @@ pub(crate) enum Outage {
     NotKilled,
     #[error("the broker did not come back after a restart")]
     NotBack,
-    #[error("the broker has stopped serving; with --restart the run would go on")]
-    Hangs,
+    #[error("{0}")]
+    Lost(Lost),
     #[error("a limit of the broker stops the run ({0}); a lower --jobs needs less")]
     Limit(String),
 }
@@ -53,8 +56,10 @@ pub(crate) struct Broker<'a> {
     state: RwLock<Result<(), Outage>>,
     /// At first it could declare, publish and get. So it is lost once it cannot.
     has_served: bool,
-    /// A conversation has waited in vain since the last lease.
-    pub(super) was_silent: Cell<bool>,
+    /// Once this is set, nothing waits for the broker any more, except the last clean-up.
+    loss: Cell<Option<Lost>>,
+    /// Held during a check, so that all who have waited in vain share its result.
+    checking: Mutex<()>,
     pub(crate) restarts: Cell<u64>,
     /// What a clean-up has failed to delete.
     leftovers: Leftovers,
@@ -76,7 +81,8 @@ impl<'a> Broker<'a> {
             has_served: preflight::lost(target, timeout_factor, true)
                 .await
                 .is_none(),
-            was_silent: Cell::new(false),
+            loss: Cell::new(None),
+            checking: Mutex::new(()),
             restarts: Cell::new(0),
             leftovers: Leftovers::default(),
             prefix: "fuzz.".into(),
@@ -95,11 +101,26 @@ impl<'a> Broker<'a> {
     /// A broker that an earlier conversation has crashed or hung is started again, if that is possible.
     pub(super) async fn lease(&self) -> Result<Lease<'_>, Outage> {
         let lease: Lease<'_> = self.state.read().await;
-        match &self.restart {
-            Some(_) if self.is_lost().await => self.restart(lease).await,
-            None if self.was_silent.take() && self.is_lost().await => Err(Outage::Hangs),
-            _ => Ok(lease),
+        match self.loss() {
+            Some(lost) => Err(Outage::Lost(lost)),
+            None if self.restart.is_some() && self.is_lost().await => self.restart(lease).await,
+            None => Ok(lease),
         }
+    }
+
+    /// Finds out whether the broker is lost for good. One that can be restarted never is.
+    pub(crate) async fn check(&self) {
+        let _checking = self.checking.lock().await;
+        if self.restart.is_none() && self.loss().is_none() {
+            let factor = BUSY_FACTOR * self.timeout_factor;
+            self.loss
+                .set(preflight::lost(self.target, factor, self.has_served).await);
+        }
+    }
+
+    /// How the broker was lost, if a [`check`](Self::check) has found that.
+    pub(crate) fn loss(&self) -> Option<Lost> {
+        self.loss.get()
     }
 
     /// Waits until each other conversation has ended or asks for the same. One restart serves all.
@@ -158,6 +179,10 @@ impl<'a> Broker<'a> {
         &self,
         work: impl AsyncFnOnce(&mut Connection) -> Result<T, Failure>,
     ) -> Option<T> {
+        if self.loss().is_some() {
+            return None;
+        }
+
         let context: Context = preflight::context(self.target, self.timeout_factor, Chop::Nothing);
         let patience: Duration = self.scaled(PATIENCE);
         let mut connection: Connection = timeout(patience, context.connect()).await.ok()?.ok()?;
@@ -172,20 +197,24 @@ impl<'a> Broker<'a> {
         result.ok()
     }
 
-    pub(crate) async fn clean_up(&self, leftovers: &[Leftover]) {
+    /// `None` means that the broker has not answered each deletion.
+    pub(crate) async fn clean_up(&self, leftovers: &[Leftover]) -> Option<()> {
         if leftovers.is_empty() {
-            return;
+            return Some(());
         }
+
         self.leftovers.add(leftovers);
         let delete_all = async |connection: &mut Connection| {
             for leftover in leftovers {
-                if delete(connection, leftover).await.is_ok() {
-                    self.leftovers.remove(leftover);
+                match delete(connection, leftover).await {
+                    Ok(()) => self.leftovers.remove(leftover),
+                    Err(failure) if failure.may_be_the_end() => return Err(failure),
+                    Err(_) => {}
                 }
             }
             Ok(())
         };
-        self.on_channel(delete_all).await;
+        self.on_channel(delete_all).await
     }
 
     /// A sentence for each limit that a queue of a conversation would have.

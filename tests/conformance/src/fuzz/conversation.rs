@@ -56,9 +56,9 @@ pub(super) async fn play(
     let timed_out: bool = !workload.is_over();
     if timed_out {
         workload.handle_silence();
-        broker.was_silent.set(true);
         // A declaration that is still under way must not come after the clean-up.
-        let _ = timeout(broker.scaled(PATIENCE), sockets.shut_down()).await;
+        let shut_down = timeout(broker.scaled(PATIENCE), sockets.shut_down());
+        let _ = tokio::join!(shut_down, broker.check());
     }
     drop(sockets);
     broker.clean_up(&leftovers(&workload)).await;

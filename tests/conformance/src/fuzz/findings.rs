@@ -1,5 +1,7 @@
 //! What the conversations of a run have shown, with the failures grouped by cause.
 
+use std::collections::VecDeque;
+
 use amqp_codec::conversation::Failure;
 
 use super::conversation::{Played, Script};
@@ -8,6 +10,7 @@ use super::conversation::{Played, Script};
 const EXAMPLES_MAX: usize = 5;
 
 /// A conversation that has failed.
+#[derive(Clone)]
 pub(crate) struct Finding {
     pub(crate) seed: u64,
     pub(crate) script: Script,
@@ -39,6 +42,8 @@ pub(crate) struct Findings {
     pub(crate) after_restart: u64,
     /// The most harmful comes first.
     pub(crate) causes: Vec<Cause>,
+    /// The last conversation of each job, or `None` where that has passed.
+    pub(crate) last: VecDeque<Option<Finding>>,
 }
 
 impl Findings {
@@ -46,20 +51,27 @@ impl Findings {
         self.causes.iter().map(|cause| cause.count).sum()
     }
 
-    pub(super) fn add(&mut self, seed: u64, script: Script, played: Played) {
+    pub(super) fn add(&mut self, seed: u64, script: Script, played: Played, jobs: usize) {
         self.deliveries += played.checked.deliveries;
         self.after_restart += played.checked.after_restart;
+        self.last.truncate(jobs - 1);
+
         match played.verdict {
             Ok(violation) => {
                 self.passed += 1;
                 self.answered += u64::from(violation.is_some());
+                self.last.push_front(None);
             }
-            Err(failure) => self.group(Finding {
-                seed,
-                script,
-                failure,
-                timed_out: played.timed_out,
-            }),
+            Err(failure) => {
+                let finding = Finding {
+                    seed,
+                    script,
+                    failure,
+                    timed_out: played.timed_out,
+                };
+                self.last.push_front(Some(finding.clone()));
+                self.group(finding);
+            }
         }
     }
 

@@ -55,7 +55,7 @@ impl<'a> Fuzzer<'a> {
         let mut searched: Result<(), Outage> = Ok(());
         while let Some((played, seed, script)) = conversations.next().await {
             let mut findings = self.findings.borrow_mut();
-            searched = searched.and(played.map(|played| findings.add(seed, script, played)));
+            searched = searched.and(played.map(|played| findings.add(seed, script, played, jobs)));
             is_done.set(searched.is_err() || findings.causes.len() >= causes);
         }
         searched

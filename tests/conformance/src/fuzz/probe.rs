@@ -87,6 +87,9 @@ pub(crate) async fn refusal(
         Ok(None)
     };
     let lack: Option<Lack> = broker.on_channel(attempt).await.flatten();
+    if lack.as_ref().is_some_and(|lack| lack.is_fault) {
+        broker.check().await;
+    }
     let leftovers: Vec<Leftover> = methods.into_iter().filter_map(leftover).collect();
     broker.clean_up(&leftovers).await;
     lack

@@ -1,11 +1,14 @@
 //! The command `compare`, with brokers in memory on both sides.
 
+use std::net::SocketAddr;
 use std::process::Stdio;
 use std::time::Duration;
 
 use amqp_broker::{Broker, Permissions};
-use amqp_codec::{MethodId, ReplyCode, basic, connection, table, tx};
-use amqp_tests::wrong::{Unit, client, rewrites, rewrites_properties, serve};
+use amqp_codec::{Method, MethodId, ReplyCode, basic, connection, queue, table, tx};
+use amqp_tests::wrong::{
+    Fault, Unit, client, frames, method_frame, misreads, rewrites, rewrites_properties, serve,
+};
 use tokio::process::Command;
 
 use crate::fuzz::recorded;
@@ -36,7 +39,10 @@ async fn equal_brokers_pass_and_what_one_lacks_is_named() {
     let other = serve(other.address(), refuses).await;
     let urls = format!("amqp://app:xyzzy@{relay}/v --with amqp://{other}");
     let (status, text) = compare(&format!("{urls} --seed 0 --sequences 10")).await;
-    assert!(status == 0 && text.contains(": no difference\n"), "{text}");
+    assert!(
+        status == 0 && text.contains(": no difference in the features that both have\n"),
+        "{text}"
+    );
     assert!(text.contains("\nleft out transactions: "), "{text}");
     assert!(text.contains("a broker refuses it: transactions\n"));
     assert!(text.contains("\n10 sequences with ") && !text.contains("xyzzy"));
@@ -77,6 +83,8 @@ async fn each_kind_is_reduced_repeated_and_can_be_accepted() {
     let kind = |index: usize| found[index]["kind"].as_str().expect("a text");
     assert_eq!([kind(0), kind(1)], ["confirms:confirms", "header:x___"]);
     assert_eq!(xml.matches("<failure ").count(), 2, "{xml}");
+    let mut cases = xml.lines().filter(|line| line.contains("<testcase "));
+    assert!(cases.all(|case| case.contains(" time=\"")), "{xml}");
     // Three publishes; and a declaration, a publish and a consumer, perhaps with an exchange between.
     let steps = |index: usize| found[index]["steps"].as_array().expect("a list").len();
     assert!(steps(0) <= 4 && steps(1) <= 5, "{text}");
@@ -97,6 +105,162 @@ async fn each_kind_is_reduced_repeated_and_can_be_accepted() {
     );
     assert!(
         text.contains("\naccepted, but not seen: queues\n"),
+        "{text}"
+    );
+}
+
+pub(crate) async fn behind(fault: Fault) -> (Broker, SocketAddr) {
+    let broker = Broker::start().await.expect("a port");
+    let address = serve(broker.address(), fault).await;
+    (broker, address)
+}
+
+/// Closes the connection at each such method.
+fn refuses(is_refused: fn(&Method<'_>) -> bool) -> Fault {
+    frames(move |frame, out| match frame.method() {
+        Some(method) if is_refused(&method) => {
+            let close = connection::Close::new(ReplyCode::NOT_IMPLEMENTED, "");
+            out.tell_client(&Unit::method(0, &close));
+        }
+        _ => out.tell_server(&frame),
+    })
+}
+
+#[tokio::test]
+async fn a_feature_of_only_one_broker_leads_the_report_and_can_fail_the_run() {
+    let (_first, first) = behind(refuses(|method| {
+        matches!(method, Method::TxSelect(_) | Method::BasicRecover(_))
+    }))
+    .await;
+    let (_second, second) =
+        behind(refuses(|method| matches!(method, Method::BasicRecover(_)))).await;
+    let run = format!("amqp://{first} --with amqp://{second} --seed 0 --sequences 1");
+    let run = format!("{run} --only transactions,recover");
+
+    let (status, text) = compare(&run).await;
+    let lead = text.lines().nth(1).expect(&text);
+    assert!(
+        status == 0 && lead.ends_with("(--with) has: transactions"),
+        "{text}"
+    );
+
+    let (status, text) = compare(&format!("{run} --require-same-features")).await;
+    assert!(
+        status == 1 && text.contains("; --without transactions accepts that"),
+        "{text}"
+    );
+    let (status, text) = compare(&format!(
+        "{run} --require-same-features --without transactions"
+    ))
+    .await;
+    assert!(status == 0 && text.contains(": no difference\n"), "{text}");
+}
+
+#[tokio::test]
+async fn a_broker_without_queue_types_has_its_other_arguments_compared() {
+    let (_broker, address) = behind(refuses(|method| {
+        matches!(method, Method::QueueDeclare(declare) if declare.arguments.contains_key("x-queue-type"))
+    }))
+    .await;
+    let run = "--seed 0 --sequences 6 --only quorum,x-max-length,dead-letters --reduce-seconds 0";
+    let (status, text) = compare(&format!("amqp://{address} {run}")).await;
+    assert!(
+        status == 0 && text.contains(" has: x-queue-type, quorum\n"),
+        "{text}"
+    );
+
+    let has_no_limit = misreads(|declare: &mut queue::Declare<'static>| {
+        declare.arguments.remove("x-max-length");
+    });
+    let address = serve(address, has_no_limit).await;
+    let (status, text) = compare(&format!("amqp://{address} {run}")).await;
+    assert!(
+        status == 1 && text.contains(" --without=x-queue-type"),
+        "{text}"
+    );
+}
+
+#[tokio::test]
+async fn a_kind_is_never_a_bare_class() {
+    let run = async |fault: Fault, accepted: &str| {
+        let (_broker, address) = behind(fault).await;
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, accepted).expect("a file");
+        let options = "--seed 0 --steps 1,2,3,4,5,6,7,8,9,10,11,12 --only= --reduce-seconds 0";
+        compare(&format!(
+            "amqp://{address} {options} --accept {:?}",
+            file.path()
+        ))
+        .await
+    };
+    let miscounts =
+        || rewrites(|ok: &mut queue::DeclareOk<'static>| ok.message_count += ok.consumer_count);
+    let name = "messages:ready-after-basic.consume";
+
+    let (status, text) = run(miscounts(), "").await;
+    assert!(
+        status == 1 && text.contains(&format!("\n  {name} ")),
+        "{text}"
+    );
+    for accepted in [name, "messages"] {
+        assert_eq!(run(miscounts(), accepted).await.0, 0, "{accepted}");
+    }
+
+    let loses = amqp_tests::wrong::drops(MethodId::BASIC_DELIVER);
+    let (status, text) = run(loses, name).await;
+    assert!(
+        status == 1 && text.contains("\n  messages:after-basic.consume "),
+        "{text}"
+    );
+}
+
+#[tokio::test]
+async fn a_sequence_counts_once_for_a_kind() {
+    let adds_headers = rewrites_properties(MethodId::BASIC_DELIVER, |properties| {
+        properties.headers = Some(table! { "x-a" => 1, "x-b" => 1, "x-c" => 1 }.into());
+    });
+    let (_broker, address) = behind(adds_headers).await;
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, "header").expect("a file");
+    let options = format!("--seed 0 --sequences 2 --only= --accept {:?}", file.path());
+    let (status, text) = compare(&format!("amqp://{address} {options}")).await;
+    assert!(
+        status == 0 && text.contains("\naccepted: header, in 2 of 2\n"),
+        "{text}"
+    );
+}
+
+/// Like LavinMQ, this broker refuses each method with a name that is not ASCII. It also refuses to
+/// delete exchanges. A bad argument draws the 406 from the broker behind it.
+#[tokio::test]
+async fn only_what_is_really_left_is_named() {
+    let refused = queue::Declare {
+        queue: amqp_codec::short!("refused"),
+        durable: true,
+        arguments: table! { "x-max-length" => -1 },
+        ..Default::default()
+    };
+    let (_broker, address) = behind(frames(move |frame, out| {
+        let is_refused = match frame.method() {
+            Some(Method::QueueDeclare(declare)) => !declare.queue.as_bytes().is_ascii(),
+            Some(Method::QueueDelete(delete)) => !delete.queue.as_bytes().is_ascii(),
+            method => matches!(method, Some(Method::ExchangeDelete(_))),
+        };
+        match is_refused {
+            true => out.tell_server(&method_frame(frame.channel, &refused)),
+            false => out.tell_server(&frame),
+        }
+    }))
+    .await;
+
+    let (_, text) = compare(&format!(
+        "amqp://{address} --seed 3 --sequences 1 --only= --reduce-seconds 0"
+    ))
+    .await;
+    let (report, _) = text.split_once("\n\n").expect(&text);
+    assert!(text.contains("ουρά") || text.contains("οο"), "{text}");
+    assert!(
+        report.contains("\n  exchange ") && !report.contains("\n  queue "),
         "{text}"
     );
 }
@@ -149,7 +313,7 @@ async fn a_run_that_is_cut_short_says_why_and_cleans_up() {
         }
         match words {
             "was interrupted" => send("-TERM", &child).await,
-            "has an alarm" => broker.block("low on memory"),
+            "has an alarm" => broker.block("a\n  repeat: touch x\n::error::b"),
             _ => broker.stop().await,
         }
         let output = child.wait_with_output().await.expect("it ends");
@@ -158,6 +322,7 @@ async fn a_run_that_is_cut_short_says_why_and_cleans_up() {
             output.status.code() == Some(expected) && text.contains(words),
             "{text}"
         );
+        assert!(!text.contains("\n::error"), "{text}");
         assert!(expected == 3 || declared.lock().expect("no panic").is_empty());
     }
 }

@@ -7,6 +7,7 @@ mod compare;
 mod documents;
 mod fuzz;
 mod lost;
+mod lost_midway;
 mod neighbours;
 mod other_brokers;
 mod policies;

@@ -4,7 +4,10 @@ use serde::Serialize;
 
 use super::super::PASSWORD;
 use super::super::files::Cases;
+use super::super::under_way::{self, UnderWay};
+use super::left_out::LeftOut;
 use super::{CompareArguments, WITH_PASSWORD};
+use crate::compare::features::{QUEUE_TYPE, QueueTypes};
 use crate::compare::{Case, Findings};
 use crate::escape;
 use crate::report::text::cut;
@@ -28,6 +31,7 @@ pub(super) struct Report {
     accepted: Vec<Accepted>,
     by_timing: u64,
     unexamined: u64,
+    under_way: Vec<UnderWay>,
     /// Why the run is not complete.
     pub(super) error: Option<String>,
 }
@@ -37,12 +41,6 @@ pub(super) struct Compared {
     pub(super) name: String,
     /// Without the password. The broker in memory has none.
     pub(super) url: Option<String>,
-}
-
-#[derive(Debug, Serialize)]
-pub(super) struct LeftOut {
-    pub(super) feature: &'static str,
-    pub(super) reason: String,
 }
 
 #[derive(Debug, Serialize)]
@@ -81,15 +79,19 @@ impl Report {
         (self.sequences, self.steps, self.deliveries) =
             (findings.sequences, findings.moves, findings.deliveries);
         (self.by_timing, self.unexamined) = (findings.by_timing, findings.unexamined);
-        for (kind, sequences) in findings.accepted {
-            let kind: String = kind.to_string();
+        for (case, moves) in findings.under_way {
+            let repeat = repeat(arguments, targets, &case);
+            self.under_way.push(UnderWay::new(case.seed, moves, repeat));
+        }
+        for (kind, tally) in findings.accepted {
+            let (kind, sequences) = (kind.to_string(), tally.count());
             self.accepted.push(Accepted { kind, sequences });
         }
         for (kind, finding) in findings.kinds {
             self.differences.push(Difference {
                 kind: kind.to_string(),
                 summary: kind.class.summary(),
-                sequences: finding.sequences,
+                sequences: finding.sequences.count(),
                 repeat: repeat(arguments, targets, &finding.example.case),
                 steps: finding.example.moves,
                 answers: finding.example.answers,
@@ -118,10 +120,39 @@ impl Report {
         escape::line(&format!("comparing {brokers}, from seed {}", self.seed)) + "\n"
     }
 
+    /// The features that only one of the brokers refuses.
+    pub(super) fn one_sided(&self) -> impl Iterator<Item = &LeftOut> {
+        self.left_out
+            .iter()
+            .filter(|left_out| left_out.offered_by.is_some())
+    }
+
+    /// A feature that only one broker has is a difference, so it comes first.
     pub(super) fn left_out_lines(&self) -> String {
-        let line =
-            |left_out: &LeftOut| format!("left out {}: {}\n", left_out.feature, left_out.reason);
-        self.left_out.iter().map(line).collect()
+        let mut text = self.one_sided_lines();
+        for LeftOut {
+            feature, reason, ..
+        } in &self.left_out
+        {
+            text += &format!("left out {feature}: {reason}\n");
+        }
+        text
+    }
+
+    fn one_sided_lines(&self) -> String {
+        let lines = self.labels().into_iter().filter_map(|label| {
+            let own = self
+                .one_sided()
+                .filter(|left_out| left_out.offered_by.as_ref() == Some(&label));
+            let names: Vec<&str> = own.map(|left_out| left_out.feature).collect();
+            (!names.is_empty()).then(|| {
+                format!(
+                    "THE FEATURES DIFFER. Only {label} has: {}\n",
+                    names.join(", ")
+                )
+            })
+        });
+        lines.collect()
     }
 
     fn page(&self, difference: &Difference) -> String {
@@ -144,13 +175,15 @@ impl Report {
         for difference in &self.differences {
             text += &format!("\n{}", self.page(difference));
         }
+        text += &under_way::text(&self.under_way);
+        let has_commands = !text.is_empty();
         for (target, variable) in targets.iter().zip([PASSWORD, WITH_PASSWORD]) {
-            if !self.differences.is_empty() && !target.has_default_password() {
+            if has_commands && !target.has_default_password() {
                 let target: String = escape::line(&target.to_string());
                 text += &format!("These commands take the password of {target} from {variable}.\n");
             }
         }
-        text += &format!("\n{}\n", self.sum());
+        text += &format!("\n{}{}\n", self.one_sided_lines(), self.sum());
         // These lines can be copied into a file for --accept.
         for difference in &self.differences {
             let (kind, sequences) = (&difference.kind, difference.sequences);
@@ -192,9 +225,12 @@ impl Report {
 
     fn sum(&self) -> String {
         let found: String = match self.differences.len() {
-            0 if self.unexamined > 0 => "no difference was confirmed yet".to_owned(),
+            0 if self.error.is_some() => "no verdict".to_owned(),
             0 if self.accepted.iter().any(|accepted| accepted.sequences > 0) => {
                 "only accepted differences".to_owned()
+            }
+            0 if self.one_sided().count() > 0 => {
+                "no difference in the features that both have".to_owned()
             }
             0 => "no difference".to_owned(),
             1 => "1 kind of difference".to_owned(),
@@ -209,7 +245,10 @@ impl Report {
     }
 
     /// A case for the run itself, and one for each kind and for each feature that is left out.
-    pub(super) fn junit(&self) -> Result<String, quick_junit::SerializeError> {
+    pub(super) fn junit(
+        &self,
+        arguments: &CompareArguments,
+    ) -> Result<String, quick_junit::SerializeError> {
         let mut cases = Cases::new("compare", self.error.as_deref());
         for difference in &self.differences {
             cases.failed(&difference.kind, difference.summary, self.page(difference));
@@ -217,8 +256,16 @@ impl Report {
         for Accepted { kind, sequences } in &self.accepted {
             cases.skipped(kind, &format!("accepted; sequences: {sequences}"));
         }
-        for LeftOut { feature, reason } in &self.left_out {
-            cases.skipped(feature, reason);
+        for LeftOut {
+            feature,
+            reason,
+            offered_by,
+        } in &self.left_out
+        {
+            match arguments.require_same_features && offered_by.is_some() {
+                true => cases.failed(feature, "only one broker has this feature", reason.clone()),
+                false => cases.skipped(feature, reason),
+            }
         }
         cases.into_xml(&self.labels().join(" with "), self.seconds)
     }
@@ -233,8 +280,14 @@ fn repeat(arguments: &CompareArguments, targets: &[Target], case: &Case) -> Stri
     }
     let steps: Vec<String> = case.steps.iter().flatten().map(usize::to_string).collect();
     let features: Vec<&str> = case.features.iter().copied().collect();
-    words.push(format!("--seed={} --steps={}", case.seed, steps.join(",")));
+    words.push(match case.steps {
+        Some(_) => format!("--seed={} --steps={}", case.seed, steps.join(",")),
+        None => format!("--seed={} --sequences=1", case.seed),
+    });
     words.push(format!("--only={}", features.join(",")));
+    if case.queue_types == QueueTypes::Unnamed {
+        words.push(format!("--without={QUEUE_TYPE}"));
+    }
     if arguments.timeout_factor != 1.0 {
         words.push(format!("--timeout-factor={}", arguments.timeout_factor));
     }

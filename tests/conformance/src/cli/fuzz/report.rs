@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use amqp_codec::conversation::{self, Feature};
 
+use super::super::under_way::UnderWay;
 use super::{FuzzArguments, PASSWORD, features};
 use crate::escape;
 use crate::fuzz::{Cause, Finding, Findings, Script};
@@ -116,6 +117,13 @@ pub(super) fn page(arguments: &FuzzArguments, target: &Target, finding: &Finding
         ));
     }
     lines.iter().map(|line| escape::line(line) + "\n").collect()
+}
+
+pub(super) fn under_way(arguments: &FuzzArguments, target: &Target, finding: &Finding) -> UnderWay {
+    let transcript = transcript(finding);
+    let steps = transcript.lines().filter(|line| line.starts_with("client"));
+    let repeat = repeat(arguments, target, finding);
+    UnderWay::new(finding.seed, steps.map(str::to_owned).collect(), repeat)
 }
 
 pub(super) fn transcript(finding: &Finding) -> String {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::super::files::Cases;
+use super::super::under_way::UnderWay;
 use super::{FuzzArguments, report};
 use crate::fuzz::{Cause, Finding, Findings};
 use crate::policy;
@@ -27,6 +28,8 @@ pub(super) struct Results {
     pub(super) left_out: Vec<LeftOut>,
     /// The most harmful first.
     pub(super) failures: Vec<Group>,
+    /// The conversations that ended with the broker.
+    pub(super) under_way: Vec<UnderWay>,
     /// The limits of queues that may explain a lost message.
     pub(super) queue_limits: Vec<String>,
     /// Why the run is not complete, or proves nothing.

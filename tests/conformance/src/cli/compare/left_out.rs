@@ -1,0 +1,65 @@
+//! Finds the features that a comparison must do without.
+
+use futures_util::future::join_all;
+use futures_util::{StreamExt as _, stream};
+use serde::Serialize;
+
+use super::CompareArguments;
+use crate::compare::Brokers;
+use crate::compare::features::{self, QUEUE_TYPE, QueueTypes};
+use crate::report::text::cut;
+
+#[derive(Debug, Serialize)]
+pub(super) struct LeftOut {
+    pub(super) feature: &'static str,
+    pub(super) reason: String,
+    /// The other broker, if only one refuses the feature.
+    pub(super) offered_by: Option<String>,
+}
+
+/// Tries each wanted feature on both brokers, which have these labels.
+pub(super) async fn find(
+    arguments: &CompareArguments,
+    brokers: &Brokers<'_>,
+    labels: &[String],
+) -> Vec<LeftOut> {
+    let endpoints = [
+        &brokers.live[0],
+        brokers.live.get(1).unwrap_or(&brokers.memory),
+    ];
+    let probe = async |feature: &'static str, types: QueueTypes| {
+        let lacks = endpoints.map(|endpoint| features::lack(&endpoint.broker, feature, types));
+        let lacks = join_all(lacks).await;
+        let answers = || labels.iter().zip(&lacks);
+        let (label, reason) = answers().find_map(|(label, lack)| Some((label, lack.as_ref()?)))?;
+        let other = answers().find(|(_, lack)| lack.is_none());
+        Some(LeftOut {
+            feature,
+            reason: format!("{label}: {}", cut(reason, 300)),
+            offered_by: other.map(|(label, _)| label.clone()),
+        })
+    };
+
+    // The other probes depend on this one.
+    let mut left_out = Vec::new();
+    if !arguments.without.contains(&QUEUE_TYPE) {
+        left_out.extend(probe(QUEUE_TYPE, QueueTypes::Named).await);
+    }
+    let types = queue_types(arguments, &left_out);
+
+    let wanted = features::all().filter(|feature| arguments.wants(feature));
+    let answers = stream::iter(wanted).map(|feature| probe(feature, types));
+    let answers = answers.buffered(arguments.jobs).flat_map(stream::iter);
+    left_out.extend(answers.collect::<Vec<LeftOut>>().await);
+    left_out
+}
+
+pub(super) fn queue_types(arguments: &CompareArguments, left_out: &[LeftOut]) -> QueueTypes {
+    let is_refused = left_out
+        .iter()
+        .any(|left_out| left_out.feature == QUEUE_TYPE);
+    match is_refused || arguments.without.contains(&QUEUE_TYPE) {
+        true => QueueTypes::Unnamed,
+        false => QueueTypes::Named,
+    }
+}

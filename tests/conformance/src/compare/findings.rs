@@ -1,0 +1,126 @@
+//! What the sequences of a run have shown, with the differences sorted by kind.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::features::Features;
+use super::kind::Kind;
+use super::play::{Case, Difference, Group};
+
+#[derive(Debug)]
+pub(crate) struct Finding {
+    pub(crate) example: Difference,
+    /// Whether the reduction has come to its end. Otherwise the kind may have needless words.
+    pub(crate) is_reduced: bool,
+    pub(crate) sequences: Tally,
+}
+
+/// Counts the sequences that have shown a kind, each of them once.
+#[derive(Debug, Default)]
+pub(crate) struct Tally {
+    in_earlier_rounds: u64,
+    seeds_of_this_round: BTreeSet<u64>,
+}
+
+impl Tally {
+    pub(crate) fn count(&self) -> u64 {
+        self.in_earlier_rounds + self.seeds_of_this_round.len() as u64
+    }
+
+    /// The earlier rounds of both may have counted the same sequences, so their sum could be too high.
+    fn merge(&mut self, other: &Self) {
+        self.in_earlier_rounds = self.in_earlier_rounds.max(other.in_earlier_rounds);
+        self.seeds_of_this_round.extend(&other.seeds_of_this_round);
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Findings {
+    pub(crate) sequences: u64,
+    pub(crate) moves: u64,
+    pub(crate) deliveries: u64,
+    pub(crate) kinds: BTreeMap<Kind, Finding>,
+    pub(crate) accepted: BTreeMap<Kind, Tally>,
+    /// Differences that went away at a slower pace.
+    pub(crate) by_timing: u64,
+    /// Differences that wait to be examined, or whose examination could not finish.
+    pub(crate) unexamined: u64,
+    /// Why the run could not go on.
+    pub(crate) obstacle: Option<String>,
+    /// The cases that were under way when a broker was lost, with their moves in words.
+    pub(crate) under_way: Vec<(Case, Vec<String>)>,
+}
+
+impl Findings {
+    /// Whether a wider kind has been found, so that a further reduction would add nothing.
+    pub(super) fn explains(&self, difference: &Difference) -> bool {
+        let kind = difference.with_moment();
+        self.kinds.keys().any(|known| known.covers(&kind))
+    }
+
+    pub(super) fn examples(&self, group: Group) -> impl Iterator<Item = &Difference> {
+        let examples = self.kinds.values().map(|finding| &finding.example);
+        examples.filter(move |example| example.group() == group)
+    }
+
+    /// Takes the difference of a group that is least like its known kinds, since that may have
+    /// another cause. Of several it takes the shortest, which is the cheapest to reduce.
+    pub(super) fn take_next(&self, alike: &mut Vec<Difference>) -> Option<Difference> {
+        let known: Features = self
+            .examples(alike.first()?.group())
+            .flat_map(|example| example.case.features.clone())
+            .collect();
+        let index: usize = (0..alike.len()).min_by_key(|&index| {
+            let Difference { case, moves, .. } = &alike[index];
+            (case.features.intersection(&known).count(), moves.len())
+        })?;
+        Some(alike.swap_remove(index))
+    }
+
+    /// Counts the difference if its kind is accepted or known.
+    pub(super) fn absorb(&mut self, difference: &Difference) -> bool {
+        let narrowest = difference.narrowest_kind();
+        let known = self.kinds.iter_mut().filter_map(|(kind, finding)| {
+            let is_alike = finding.example.symptom.covers(&difference.symptom);
+            is_alike.then_some((kind, &mut finding.sequences))
+        });
+
+        let mut all = self.accepted.iter_mut().chain(known);
+        let found = all.find(|(kind, _)| kind.covers(&narrowest));
+        let count =
+            |(_, tally): (_, &mut Tally)| tally.seeds_of_this_round.insert(difference.case.seed);
+        found.map(count).is_some()
+    }
+
+    /// The new kind takes the place of the narrower ones.
+    pub(super) fn add(&mut self, example: Difference, is_reduced: bool) {
+        if self.absorb(&example) {
+            return;
+        }
+
+        let (kind, mut sequences) = (example.kind(), Tally::default());
+        sequences.seeds_of_this_round.insert(example.case.seed);
+        self.kinds.retain(|_, known| {
+            let is_narrower = kind.covers(&known.example.with_moment());
+            if is_narrower {
+                sequences.merge(&known.sequences);
+            }
+            !is_narrower
+        });
+
+        let finding = Finding {
+            example,
+            is_reduced,
+            sequences,
+        };
+        self.kinds.insert(kind, finding);
+    }
+
+    /// Forgets the seeds of the round, which will not come again.
+    pub(super) fn end_round(&mut self) {
+        let known = self.kinds.values_mut().map(|known| &mut known.sequences);
+        for tally in self.accepted.values_mut().chain(known) {
+            tally.in_earlier_rounds = tally.count();
+            tally.seeds_of_this_round.clear();
+        }
+    }
+}
