@@ -6,6 +6,7 @@
 mod dice;
 mod edges;
 mod exchanges;
+mod harm;
 mod messages;
 mod queues;
 
@@ -82,6 +83,8 @@ pub(super) fn generate(seed: u64, names: &Names) -> Sequence {
         Theme::Edges => generator.try_edges(seed / EDGES_EVERY),
         _ => generator.work(),
     }
+
+    harm::keep_decimals_from_dead_letter_streams(&mut generator.sequence);
     generator.sequence
 }
 
