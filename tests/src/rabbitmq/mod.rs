@@ -3,6 +3,8 @@
 //! Each node has its own directory, ports and cookie. It listens on the loopback address only, and uses neither epmd
 //! nor a system service. It ends with the [`Broker`], or with the test's process, even if that is killed. A
 //! [shared](Broker::shared) node ends with the run of the tests.
+//!
+//! To stop, kill or drop a node panics if the node listens on another address, or has started epmd.
 
 mod cluster;
 mod config;
@@ -172,7 +174,9 @@ impl Broker {
     async fn end(&self, signal: Signal, patience: Duration) {
         let node = self.0.node().take();
         if let Some(node) = node {
+            let exposed = self.0.exposed();
             blocking(move || node.end(signal, patience)).await;
+            assert!(exposed.is_empty(), "the node has opened {exposed:?}");
         }
     }
 
@@ -288,6 +292,15 @@ impl Inner {
 
     fn node(&self) -> MutexGuard<'_, Option<Node>> {
         self.node.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            let exposed = self.exposed();
+            assert!(exposed.is_empty(), "the node has opened {exposed:?}");
+        }
     }
 }
 

@@ -218,7 +218,14 @@ fn in_its_own_group(program: &str) -> Command {
 /// The environment of a node's process and of the programs that talk to it.
 pub(super) fn environment(ports: &Ports, directory: &Path) -> Vec<(&'static str, String)> {
     let inside = |name: &str| directory.join(name).display().to_string();
+    // Every minute RabbitMQ runs another `erl`, to start epmd. That one gets no arguments of the
+    // node, and would listen on all interfaces itself.
+    let interface = ports.host.to_string().replace('.', ",");
+    let flags = format!("-start_epmd false -kernel inet_dist_use_interface {{{interface}}}");
+
     vec![
+        ("ERL_AFLAGS", flags),
+        ("ERL_EPMD_ADDRESS", Ipv4Addr::LOCALHOST.to_string()),
         ("PATH", "/usr/bin:/bin:/usr/sbin:/sbin".into()),
         ("HOME", directory.display().to_string()),
         ("LANG", "C.UTF-8".into()),
@@ -239,10 +246,6 @@ pub(super) fn environment(ports: &Ports, directory: &Path) -> Vec<(&'static str,
 /// that epmd is neither needed nor started. Erlang does not search every plugin for its modules.
 fn arguments(ports: &Ports) -> Vec<String> {
     let mut arguments = common_arguments(ports);
-    let interface = format!(
-        "{{{}}}",
-        ports.host.octets().map(|octet| octet.to_string()).join(",")
-    );
     arguments.extend(
         [
             "-noinput",
@@ -260,9 +263,6 @@ fn arguments(ports: &Ports) -> Vec<String> {
             // Only two schedulers, because many nodes and tests share a machine.
             "+S",
             "2:2",
-            "-kernel",
-            "inet_dist_use_interface",
-            &interface,
             "-kernel",
             "prevent_overlapping_partitions",
             "false",
@@ -287,7 +287,7 @@ fn arguments(ports: &Ports) -> Vec<String> {
 /// The arguments of Erlang for a node and for `rabbitmqctl`.
 pub(super) fn common_arguments(ports: &Ports) -> Vec<String> {
     // Erlang finds the node by its port, without epmd.
-    let port = format!("-start_epmd false -erl_epmd_port {}", ports.distribution);
+    let port = format!("-erl_epmd_port {}", ports.distribution);
     // Idle schedulers sleep. By default they spin and yield, and then a command takes minutes on a busy machine.
     let idle = "+sbwt none +sbwtdcpu none +sbwtdio none";
     port.split(' ')

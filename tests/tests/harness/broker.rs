@@ -147,6 +147,43 @@ async fn configuration_and_plugins_reach_the_node() {
 }
 
 #[tokio::test]
+async fn node_that_has_opened_a_port_or_epmd_fails_the_test() {
+    let broker = Broker::start(Version::V4_0).await;
+    let inherited = broker.eval(r#"os:cmd("echo -n $ERL_EPMD_ADDRESS $ERL_AFLAGS")"#);
+    let inherited = inherited.await;
+    assert!(
+        inherited.starts_with("\"127.0.0.1 -start_epmd false ")
+            && inherited.contains("inet_dist_use_interface {127,0,0,1}"),
+        "{inherited}"
+    );
+
+    // The socket has no address, but only this machine can reach it.
+    let listen = r#"{ok, Socket} = gen_tcp:listen(0, [{bind_to_device, <<"lo">>}]),
+        gen_tcp:controlling_process(Socket, spawn(timer, sleep, [infinity])),
+        element(2, inet:port(Socket))"#;
+    let port = broker.eval(listen).await;
+    let clone = broker.clone();
+    let killed = tokio::spawn(async move { clone.kill().await }).await;
+    let panic = killed.unwrap_err().to_string();
+    assert!(panic.contains(&format!("port {port} beyond")), "{panic}");
+    assert!(!broker.is_running());
+
+    let mut stand_in = Command::new("sh")
+        .args(["-c", "echo; read -r line", "/epmd"])
+        .env("HOME", broker.directory())
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut started = BufReader::new(stand_in.stdout.take().unwrap()).lines();
+    started.next().unwrap().unwrap();
+    let dropped = tokio::spawn(async move { drop(broker) }).await;
+    stand_in.wait().unwrap();
+    let panic = dropped.unwrap_err().to_string();
+    assert!(panic.contains("epmd"), "{panic}");
+}
+
+#[tokio::test]
 async fn node_that_cannot_start_says_why() {
     let broken = Broker::builder(Version::V4_0)
         .config("no_such_setting = 1")
