@@ -1,8 +1,8 @@
 use std::time::{Duration, Instant};
 
-use amqp_broker::Broker;
+use amqp_broker::{Broker, Version};
 use amqp_client::codec::ReplyCode;
-use amqp_client::{ConfirmOptions, Consume, Message, Outcome, UnknownReason};
+use amqp_client::{Binding, ConfirmOptions, Consume, Message, Outcome, UnknownReason};
 
 use crate::client::{bodies, connect, next, order, publisher};
 
@@ -184,4 +184,36 @@ async fn nothing_is_published_after_a_cut() {
     client.resume();
     assert!(!confirms.pop().unwrap().await.is_acked());
     assert_eq!(bodies(&broker, "orders"), ["before", "cut"]);
+}
+
+/// RabbitMQ 4.0.5 and 4.3.6 gave these answers.
+#[tokio::test]
+async fn a_reply_address_is_a_queue_only_on_4_3() {
+    for (version, expected) in [
+        (Version::V4_0, [404, 200, 404, 404, 404]),
+        (Version::V4_3, [403, 403, 200, 406, 540]),
+    ] {
+        let broker = Broker::builder().version(version).start().await.unwrap();
+        let server = publisher(&broker).await;
+        let consume = Consume::new("amq.rabbitmq.reply-to").no_ack();
+        let _replies = server.consume(consume).await.unwrap();
+        let request = Message::new("?").reply_to("amq.rabbitmq.reply-to");
+        drop(server.publish("", "orders", request).await.unwrap());
+        let requests = broker.queue("orders").wait_for(1).await.unwrap();
+        let address = requests[0].properties().reply_to.unwrap().to_string();
+        let address = address.as_str();
+
+        let connection = connect(&broker, "other").await;
+        let channel = async || connection.open_channel().await.unwrap();
+        let binding = || Binding::queue(address).to("amq.direct").key("key");
+        let errors = [
+            channel().await.bind(binding()).await.err(),
+            channel().await.unbind(binding()).await.err(),
+            channel().await.queue_purge(address).await.err(),
+            channel().await.consume(Consume::new(address)).await.err(),
+            channel().await.get(address).await.err(),
+        ];
+        let codes = errors.map(|error| error.map_or(200, |error| error.closed().unwrap().code.0));
+        assert_eq!(codes, expected, "{version}");
+    }
 }

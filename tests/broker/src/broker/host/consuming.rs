@@ -40,6 +40,15 @@ impl<S: Subscriber> VirtualHost<S> {
             return Ok(QueueId::NONE);
         }
         client.check(Right::Read, "queue", name, &self.name)?;
+        if self.is_volatile(name) {
+            let reason = match self.replies.key_for(origin) {
+                Ok(own) if own == *name => "multiple consumers are unsupported for",
+                _ => "only creator channel may consume from",
+            };
+            let subject = self.subject(name);
+            return Err(Refusal::precondition(format!("{reason} {subject}")));
+        }
+
         let queue = self.usable(client, name)?;
         check_consumer(self.subject(name), queue, consume, prefetch)?;
         self.check_available(queue, "consume")?;
@@ -150,6 +159,11 @@ impl<S: Subscriber> VirtualHost<S> {
     ) -> Result<Option<Got>, Refusal> {
         let name = &get.queue;
         client.check(Right::Read, "queue", name, &self.name)?;
+        if self.is_volatile(name) {
+            let text = format!("basic.get not supported by volatile {}", self.subject(name));
+            return Err(Refusal::not_implemented(text));
+        }
+
         let (queue, subject) = (self.usable(client, name)?, self.subject(name));
         if queue.is_stream() {
             let text = format!("basic.get not supported by stream queues {subject}");

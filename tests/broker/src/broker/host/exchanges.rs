@@ -147,6 +147,13 @@ impl<S: Subscriber> VirtualHost<S> {
         arguments: &Table<'_>,
         adds: bool,
     ) -> Result<(), Refusal> {
+        // RabbitMQ looks at the prefix alone, and before the rights.
+        let node = self.version.rules();
+        if node.has_volatile_queues && queue.as_bytes().starts_with(node.reply_prefix.as_bytes()) {
+            let text = "cannot bind or unbind to a volatile (direct reply-to) queue";
+            return Err(Refusal::new(ReplyCode::ACCESS_REFUSED, text));
+        }
+
         let exchange = cleaned(exchange);
         client.check(Right::Write, "queue", queue, &self.name)?;
         client.check(Right::Read, "exchange", &exchange, &self.name)?;

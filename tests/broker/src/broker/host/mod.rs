@@ -274,6 +274,12 @@ impl<S: Subscriber> VirtualHost<S> {
         }
     }
 
+    /// Whether this is the address of a direct reply, and this version takes it for a queue.
+    fn is_volatile(&self, name: &ShortStr<'_>) -> bool {
+        let node = self.version.rules();
+        node.has_volatile_queues && replies::is_reply_key(name, node.reply_prefix)
+    }
+
     /// The time since 1970.
     fn unix_time(&self, now: Instant) -> Duration {
         let (instant, time) = self.started;

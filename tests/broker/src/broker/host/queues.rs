@@ -156,6 +156,10 @@ impl<S: Subscriber> VirtualHost<S> {
         now: Instant,
     ) -> Result<u32, Refusal> {
         client.check(Right::Read, "queue", name, &self.name)?;
+        if self.is_volatile(name) {
+            return Ok(0);
+        }
+
         let queue = self.usable(client, name)?;
         if queue.is_stream() {
             let text = format!(

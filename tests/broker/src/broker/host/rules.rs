@@ -69,6 +69,8 @@ pub(crate) struct NodeRules {
     pub(super) oldest_storage: i64,
     /// A reply to a direct reply-to has a route.
     pub(super) routes_replies: bool,
+    /// The address of a direct reply counts as a queue, which is empty and cannot be bound or read.
+    pub(super) has_volatile_queues: bool,
     /// Two values of `x-max-age` are compared as times, not as texts.
     pub(super) compares_ages: bool,
     /// `x-queue-mode` may have any value.
@@ -137,6 +139,7 @@ const NODE_4_0: NodeRules = NodeRules {
     closes_when_expired: false,
     oldest_storage: 1,
     routes_replies: false,
+    has_volatile_queues: false,
     compares_ages: false,
     ignores_mode: false,
     takes_empty_type: false,
@@ -166,6 +169,7 @@ const NODE_4_3: NodeRules = NodeRules {
     closes_when_expired: true,
     oldest_storage: 2,
     routes_replies: true,
+    has_volatile_queues: true,
     compares_ages: true,
     ignores_mode: true,
     takes_empty_type: true,
