@@ -16,7 +16,8 @@ use tokio_rustls::rustls::crypto::{WebPkiSupportedAlgorithms, ring};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::{
-    self, CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+    self, AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore,
+    SignatureScheme,
 };
 
 use crate::input;
@@ -116,10 +117,17 @@ pub(crate) fn is_asked_for(query: &str) -> bool {
 fn hint(error: &io::Error) -> String {
     match error.get_ref().and_then(|cause| cause.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(error)) => format!(
-            "{}; verify=verify_none accepts any certificate, but then whoever answers gets the password",
+            "{}; verify=verify_none does not check the certificate, but then whoever answers gets the password",
             certificate_hint(error)
         ),
         Some(rustls::Error::InvalidMessage(_)) => "; the port with TLS is usually 5671".to_owned(),
+        Some(rustls::Error::AlertReceived(AlertDescription::InsufficientSecurity)) => {
+            format!("; no algorithm is in common{UNSUPPORTED_KEYS}")
+        }
+        // In TLS 1.2, RabbitMQ sends this alert for both reasons.
+        Some(rustls::Error::AlertReceived(AlertDescription::HandshakeFailure)) => {
+            format!("{MAY_WANT_CERTIFICATE}, or no algorithm is in common{UNSUPPORTED_KEYS}")
+        }
         Some(rustls::Error::AlertReceived(_)) => MAY_WANT_CERTIFICATE.to_owned(),
         _ => String::new(),
     }
@@ -141,6 +149,10 @@ fn certificate_hint(error: &CertificateError) -> &'static str {
         CertificateError::NotValidForNameContext { .. } => {
             "; server_name_indication gives the name to expect"
         }
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            UNSUPPORTED_KEYS
+        }
         _ if is("CaUsedAsEndEntity") => {
             "; the certificate is marked as an authority, as `openssl req -x509` does by default: \
              the broker needs one with basicConstraints=CA:FALSE and its name in subjectAltName"
@@ -151,6 +163,10 @@ fn certificate_hint(error: &CertificateError) -> &'static str {
         _ => "",
     }
 }
+
+/// ring has no signatures for these, so the handshake does not offer any, even with `verify_none`.
+const UNSUPPORTED_KEYS: &str = "; keys of P-521, Ed448 and RSA-PSS are not supported, unlike those \
+     of RSA, P-256, P-384 and Ed25519";
 
 pub(crate) const MAY_WANT_CERTIFICATE: &str =
     "; the broker may want a client certificate that it trusts, in certfile and keyfile";

@@ -12,7 +12,7 @@ use amqp_conformance::runner::{self, Options};
 use amqp_conformance::{Source, Target, Verdict, check, report};
 use amqp_tests::rabbitmq::Certificates;
 use amqp_tests::wrong::{Fault, client, serve};
-use tokio::io::{AsyncBufReadExt as _, BufReader, copy_bidirectional};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
 use tokio::sync::Notify;
@@ -165,6 +165,36 @@ async fn a_refused_certificate_gets_a_hint_that_helps() {
         .await;
         assert_eq!(status, 0, "{sample}: {said}");
     }
+}
+
+/// RabbitMQ sends these alerts if the client offers no signature that the broker's key can make.
+/// In TLS 1.2, it also sends the second one to a client without a certificate.
+#[tokio::test]
+async fn a_key_that_is_not_supported_gets_a_hint() {
+    const KEYS: &str = "P-521, Ed448 and RSA-PSS are not supported";
+    const INSUFFICIENT_SECURITY: u8 = 71;
+    const HANDSHAKE_FAILURE: u8 = 40;
+
+    for (alert, may_want_certificate) in [(INSUFFICIENT_SECURITY, false), (HANDSHAKE_FAILURE, true)]
+    {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let address = listener.local_addr().expect("it is bound");
+        tokio::spawn(async move {
+            let (mut socket, _) = listener.accept().await?;
+            socket.write_all(&[21, 3, 3, 0, 2, 2, alert]).await?;
+            tokio::io::copy(&mut socket, &mut tokio::io::sink()).await
+        });
+
+        let url = format!("amqps://{address}?verify=verify_none");
+        let (status, said) = program(&["--url", &url]).await;
+        assert!(status == 3 && said.contains(KEYS), "{said}");
+        assert_eq!(said.contains("certfile"), may_want_certificate, "{said}");
+    }
+
+    let secured = Secured::behind(showing("by-p521.pem"), Certificates::generate(), None).await;
+    let url = secured.url(&format!("cacertfile={SAMPLES}/p521.pem"));
+    let (status, said) = program(&["--url", &url]).await;
+    assert!(status == 3 && said.contains(KEYS), "{said}");
 }
 
 #[tokio::test]
