@@ -367,7 +367,8 @@ async fn broker_at(target: &Target, timeout_factor: f64) -> Result<String, Compl
         Ok(broker) => return Ok(broker.name),
         Err(unfit) => unfit,
     };
-    let mut text: String = format!("{target} cannot be checked: {unfit}");
+    // A complaint may have several lines, and this one quotes the broker.
+    let mut text = escape::line(&format!("{target} cannot be checked: {unfit}"));
     if let Some(origin) = target
         .password_origin()
         .filter(|_| unfit.may_be_the_password())

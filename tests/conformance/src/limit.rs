@@ -5,7 +5,9 @@
 
 use amqp_codec::{Method, ReplyCode, ShortStr};
 
-/// The broker's text, if this method closes something because a limit is reached.
+use crate::escape;
+
+/// The broker's text as one line, if this method closes something because a limit is reached.
 pub(crate) fn reached(method: &Method<'_>) -> Option<String> {
     let (code, text): (ReplyCode, &ShortStr<'_>) = match method {
         Method::ConnectionClose(close) => (close.reply_code, &close.reply_text),
@@ -14,7 +16,7 @@ pub(crate) fn reached(method: &Method<'_>) -> Option<String> {
     };
     let text: String = text.to_string_lossy().into_owned();
     let is_refusal: bool = [ReplyCode::NOT_ALLOWED, ReplyCode::PRECONDITION_FAILED].contains(&code);
-    (is_refusal && is_named_in(&text)).then_some(text)
+    (is_refusal && is_named_in(&text)).then(|| escape::line(&text))
 }
 
 /// The broker's text, if the transcript of a generated conversation has such a close.

@@ -353,6 +353,10 @@ fn name(properties: &Table<'_>) -> String {
     let name = format!("{} {}", of("product"), of("version"));
     match name.trim() {
         "" => format!("a broker without a name in {}", MethodId::CONNECTION_START),
+        // The name begins a line of the report, where a CI system would obey `::error::`.
+        name if name.starts_with(|first: char| first.is_ascii_punctuation()) => {
+            format!("\"{name}\"")
+        }
         name => name.to_owned(),
     }
 }

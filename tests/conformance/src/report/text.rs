@@ -180,7 +180,7 @@ pub(crate) fn overview<'a>(
                 "found reply code 541 when an extension was tried that is not announced".to_owned()
             }
             ((_, Some(expected), Some(found)), _) => format!("found {found}, expected {expected}"),
-            (_, Some(observed)) => observed.clone(),
+            (_, Some(observed)) => format!("observed {observed}"),
             _ => "it passes, against the profile".to_owned(),
         };
         [title, what, repeat(first)]
@@ -279,7 +279,8 @@ pub(crate) fn cut(line: &str, width: usize) -> String {
 
 /// Escaped, and broken at spaces into a few lines. The rest is cut.
 pub(crate) fn wrapped(line: &str) -> String {
-    const INDENT: &str = "            ";
+    // Without the dots, a broker could choose how a line begins.
+    const INDENT: &str = "        ... ";
     let mut rest = escape::line(line);
     let mut out = String::new();
     for _ in 0..5 {

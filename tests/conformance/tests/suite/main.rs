@@ -17,4 +17,5 @@ mod runner;
 mod setting;
 mod support;
 mod targets;
+mod texts;
 mod tls;
