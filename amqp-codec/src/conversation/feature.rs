@@ -20,7 +20,7 @@ macro_rules! features {
         impl Feature {
             /// Every feature. A later version may add more at the end.
             pub const ALL: &'static [Self] = &[$(Self::$basic,)* $(Self::$further,)*];
-            /// Those of [`Peer::client`](super::Peer::client).
+            /// Those of [`Peer::client`](super::Peer::client), besides [`Self::Expiration`].
             pub const BASIC: &'static [Self] = &[$(Self::$basic,)*];
         }
 
@@ -106,6 +106,10 @@ features! {
         /// and then the client ends all consumers of a queue but one, and waits until that one is
         /// served. The broker may cancel a consumer only if its queue is deleted.
         EachConsumer = "each-consumer",
+        /// Some messages have the `expiration` 600000, which RabbitMQ reads as ten minutes. The
+        /// specification leaves the format open. A workload has this feature even if you do not
+        /// choose it, unless it comes from [`Workload::with_only`](super::Workload::with_only).
+        Expiration = "expiration",
     }
 }
 

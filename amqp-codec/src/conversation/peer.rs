@@ -46,7 +46,7 @@ impl Peer {
     /// behind after a failure or an error that closes the connection. So use a virtual host that you
     /// can throw away, or delete the [`leftovers`](Self::leftovers).
     pub fn client(choices: &[u8]) -> Self {
-        Self::client_with(choices, Feature::BASIC)
+        Self::client_with(choices, &[Feature::BASIC, &[Feature::Expiration]].concat())
     }
 
     pub(super) fn client_with(choices: &[u8], features: &[Feature]) -> Self {

@@ -56,8 +56,14 @@ use crate::Method;
 pub struct Workload(Peer);
 
 impl Workload {
-    /// With [`Feature::BASIC`], the conversation is that of [`Peer::client`] with these choices.
+    /// A workload with these features and [`Feature::Expiration`]. With [`Feature::BASIC`], the
+    /// conversation is that of [`Peer::client`] with these choices.
     pub fn new(choices: &[u8], features: &[Feature]) -> Self {
+        Self::with_only(choices, &[features, &[Feature::Expiration]].concat())
+    }
+
+    /// A workload with these features and no other.
+    pub fn with_only(choices: &[u8], features: &[Feature]) -> Self {
         Self(Peer::client_with(choices, features))
     }
 

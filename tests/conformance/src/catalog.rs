@@ -63,10 +63,14 @@ mod tests {
             }
             counts.to_vec()
         };
-        let of_brokers = [523, 144, 1, 0, 3, 0, 12, 36];
+        let of_brokers = [523, 144, 1, 0, 3, 0, 12, 36, 0];
         assert_eq!(added(checks::all()), of_brokers, "{hint}");
         // No profile of a client is older than the first 123 checks, so they count as the oldest.
-        assert_eq!(added(client::all()), [123, 0, 0, 10, 1, 0, 0, 0], "{hint}");
+        assert_eq!(
+            added(client::all()),
+            [123, 0, 0, 10, 1, 0, 0, 0, 0],
+            "{hint}"
+        );
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! A check that is added, or that may judge the same broker differently, needs a new edition.
 
 /// The edition of this program.
-pub(crate) const LATEST: u32 = 8;
+pub(crate) const LATEST: u32 = 9;
 /// The last edition whose profiles and results do not name it.
 pub(crate) const LAST_UNNAMED: u32 = 2;
 /// The first edition that tries an extension which the broker does not announce.
@@ -61,3 +61,5 @@ pub(crate) const EMPTY_BODY_TO_FANOUT: Change = Change {
 pub(crate) const KEEPS_PASSWORD: Change = change(7);
 /// The check does not depend on others' names, on rights to them, or on the default queue type.
 pub(crate) const FITS_SHARED_BROKERS: Change = change(7);
+/// The check sends no `expiration`, or counts its reading as milliseconds as RabbitMQ's extension.
+pub(crate) const LEAVES_EXPIRATION_OPEN: Change = change(9);

@@ -111,6 +111,9 @@ impl Client {
         if !self.has(Feature::Headers) {
             message.properties.headers = None;
         }
+        if !self.has(Feature::Expiration) {
+            message.properties.expiration = None;
+        }
         if self.sometimes(Feature::UserId, 8) {
             message.properties.user_id = self.user.clone();
         }

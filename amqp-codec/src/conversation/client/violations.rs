@@ -150,11 +150,11 @@ impl Client {
                     exchange: unused,
                     ..Default::default()
                 };
-                Message::new(publish.into(), wire, &mut self.choices).send(
-                    on.number,
-                    wire,
-                    &mut self.choices,
-                );
+                let mut message = Message::new(publish.into(), wire, &mut self.choices);
+                if !self.has(Feature::Expiration) {
+                    message.properties.expiration = None;
+                }
+                message.send(on.number, wire, &mut self.choices);
                 // A broker that looks the exchange up later may answer a request in the meantime.
                 return;
             }

@@ -5,6 +5,7 @@ use amqp_codec::{Array, Limits, ReplyCode, ShortStr, Table, frame, queue, short,
 
 use super::steps::BAD_CONTENT;
 use crate::check::Source::{Spec, Text};
+use crate::edition;
 use crate::harm::Harm;
 use crate::{Check, Context, Failure, check, ensure_eq, verify};
 
@@ -16,6 +17,7 @@ pub(super) fn checks() -> Vec<Check> {
 }
 
 const CONTENT: &str = "3.1.1 Messages and Content";
+const ALL_AT_ONCE: &str = "properties/all-at-once";
 
 /// What a message has to come back with.
 async fn comes_back(cx: &Context, properties: &Properties<'static>) -> Result<(), Failure> {
@@ -107,11 +109,6 @@ const RELAYED: &[Relayed] = &[
         properties: || Properties { reply_to: Some(short!("answers")), ..Properties::EMPTY },
     },
     Relayed {
-        name: "properties/expiration",
-        sends: "expiration 600000",
-        properties: || Properties { expiration: Some(short!("600000")), ..Properties::EMPTY },
-    },
-    Relayed {
         name: "properties/message-id",
         sends: "message-id",
         properties: || Properties { message_id: Some(short!("m-1")), ..Properties::EMPTY },
@@ -156,8 +153,8 @@ const RELAYED: &[Relayed] = &[
         },
     },
     Relayed {
-        name: "properties/all-at-once",
-        sends: "every property but the user's name",
+        name: ALL_AT_ONCE,
+        sends: "every property but expiration and the user's name",
         properties: || Properties {
             content_type: Some(short!("text/plain")),
             content_encoding: Some(short!("identity")),
@@ -166,7 +163,7 @@ const RELAYED: &[Relayed] = &[
             priority: Some(3),
             correlation_id: Some(short!("c-1")),
             reply_to: Some(short!("answers")),
-            expiration: Some(short!("600000")),
+            expiration: None,
             message_id: Some(short!("m-1")),
             timestamp: Some(1_700_000_000),
             kind: Some(short!("order.created")),
@@ -205,6 +202,22 @@ fn relayed() -> Vec<Check> {
                 };
                 comes_back(cx, &properties).await
             }),
+        // The specification leaves the format open. Qpid reads a date, which is long past here.
+        check("properties/expiration")
+            .rabbitmq(
+                "Time-To-Live and Expiration",
+                "an expiration counts milliseconds from the publish, and is passed on as it is",
+            )
+            .sends("expiration 600000")
+            .expects("basic.get-ok with the same properties")
+            .changed(&[edition::LEAVES_EXPIRATION_OPEN])
+            .run(async |cx| {
+                let properties = Properties {
+                    expiration: Some(short!("600000")),
+                    ..Properties::EMPTY
+                };
+                comes_back(cx, &properties).await
+            }),
     ];
     checks.extend(RELAYED.iter().map(|case| {
         check(case.name)
@@ -214,6 +227,10 @@ fn relayed() -> Vec<Check> {
             )
             .sends(case.sends)
             .expects("basic.get-ok with the same properties")
+            .changed(match case.name {
+                ALL_AT_ONCE => &[edition::LEAVES_EXPIRATION_OPEN],
+                _ => &[],
+            })
             .run(async move |cx| comes_back(cx, &(case.properties)()).await)
     }));
     checks

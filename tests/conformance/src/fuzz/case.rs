@@ -7,12 +7,20 @@ use std::str::FromStr;
 use amqp_codec::conversation::{self, Feature};
 
 /// RabbitMQ 4.3 refuses shared queues that are not durable. Without basic.qos, the client's round
-/// trip is a question about `amq.direct`, to which the user may have no rights.
-const NEVER_THINNED_OUT: [Feature; 3] =
-    [Feature::DurableQueues, Feature::Prefetch, Feature::Restarts];
+/// trip is a question about `amq.direct`, to which the user may have no rights. Seeds from before
+/// `expiration` was a feature all have it.
+const NEVER_THINNED_OUT: [Feature; 4] = [
+    Feature::DurableQueues,
+    Feature::Prefetch,
+    Feature::Restarts,
+    Feature::Expiration,
+];
+
+/// This bit is set if the feature is left out, because older cases have the feature and no bit.
+const INVERTED: u64 = 1 << Feature::Expiration as u64;
 
 /// Its text is `FEATURES:CHOICES` in hexadecimal digits, with a bit for each of [`Feature::ALL`].
-/// The choices alone stand for [`Feature::BASIC`].
+/// The choices alone stand for [`Feature::BASIC`] and [`Feature::Expiration`].
 #[derive(Debug, Clone)]
 pub(crate) struct Case {
     pub(crate) features: Vec<Feature>,
@@ -54,11 +62,11 @@ impl FromStr for Case {
         let text: &str = text.trim();
         let Some((mask, choices)) = text.split_once(':') else {
             return Ok(Self {
-                features: Feature::BASIC.to_vec(),
+                features: [Feature::BASIC, &[Feature::Expiration]].concat(),
                 choices: hex::decode(text)?,
             });
         };
-        let mask = u64::from_str_radix(mask, 16)?;
+        let mask = u64::from_str_radix(mask, 16)? ^ INVERTED;
         if mask >> Feature::ALL.len() != 0 {
             return Err("it needs a feature that this version does not know".into());
         }
@@ -74,6 +82,6 @@ impl fmt::Display for Case {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let chosen = bits().filter(|(feature, _)| self.features.contains(feature));
         let mask: u64 = chosen.map(|(_, bit)| bit).sum();
-        write!(f, "{mask:x}:{}", hex::encode(&self.choices))
+        write!(f, "{:x}:{}", mask ^ INVERTED, hex::encode(&self.choices))
     }
 }

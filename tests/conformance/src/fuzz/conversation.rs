@@ -36,7 +36,7 @@ pub(super) async fn play(
     broker: &Broker<'_>,
     patience: Duration,
 ) -> Result<Played, Outage> {
-    let workload: Workload = Workload::new(&script.case.choices, &script.case.features)
+    let workload: Workload = Workload::with_only(&script.case.choices, &script.case.features)
         .login(&broker.target.user, &broker.target.password)
         .virtual_host(&broker.target.vhost.to_string_lossy())
         .name_prefix(&broker.new_prefix())

@@ -63,8 +63,47 @@ pub(crate) async fn lack(broker: &Broker<'_>, feature: Feature) -> Option<Lack> 
             .map(|_| Lack::new(format!("the broker does not announce {capability}")));
     }
     let name: Name = ShortStr::cut(&broker.new_prefix()).into_owned();
+    if feature == Feature::Expiration {
+        let attempt = async |connection: &mut Connection| try_expiration(connection, &name).await;
+        return broker.on_channel(attempt).await?;
+    }
+
     let user: Option<&str> = (feature == Feature::UserId).then_some(&broker.target.user);
     refusal(broker, methods(feature, &name)?, user).await
+}
+
+/// A broker that reads `expiration` as a date drops the message. A plain message follows, so that
+/// the probe need not wait, and takes no other loss for this one.
+async fn try_expiration(
+    connection: &mut Connection,
+    queue: &Name,
+) -> Result<Option<Lack>, Failure> {
+    const PLAIN: &str = "plain";
+
+    let declare = Method::from(queue::Declare {
+        queue: queue.clone(),
+        exclusive: true,
+        ..Default::default()
+    });
+    let publish = Method::from(basic::Publish {
+        routing_key: queue.clone(),
+        ..Default::default()
+    });
+    let properties = Properties {
+        expiration: Some(short!("600000")),
+        ..Properties::EMPTY
+    };
+    // The second declaration meets a refusal of the publish.
+    for method in [&declare, &publish, &declare] {
+        if let Some(lack) = try_method(connection, method, &properties).await? {
+            return Ok(Some(lack));
+        }
+    }
+
+    connection.publish(1, "", queue, PLAIN).await?;
+    let bodies = connection.drain(1, queue, 1).await?;
+    let reason = "the broker drops a message with the expiration 600000 at once";
+    Ok((bodies == [PLAIN]).then(|| Lack::new(reason)))
 }
 
 /// Sends the methods until the broker refuses one, and deletes what they declare. A publish has

@@ -1,6 +1,7 @@
 //! The command `fuzz`, against the broker in memory.
 
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -202,6 +203,53 @@ async fn a_refused_feature_is_left_out_unless_it_is_required() {
         let options = format!("{option} --conversations=1 --timeout-factor=6");
         let (status, text) = fuzz(refuses, &options).await;
         assert!(status == expected && text.contains(words), "{text}");
+    }
+}
+
+/// As Qpid does. Each `expiration` that the tools send is then long past.
+pub(crate) fn reads_expiration_as_a_date() -> Fault {
+    misreads_properties(|properties| {
+        if let Some(expiration) = &mut properties.expiration {
+            *expiration = ShortStr::from_static("0");
+        }
+    })
+}
+
+#[tokio::test]
+async fn expiration_is_left_out_if_the_broker_reads_it_as_a_date() {
+    for (option, expected, words) in [
+        ("--seed=0", 0, "left out expiration: the broker drops"),
+        ("--without=expiration", 0, "left out expiration: --without"),
+        ("--require=expiration", 1, "but left out: expiration"),
+    ] {
+        let options = format!("{option} --conversations=2 --reduce-seconds=0 --timeout-factor=6");
+        let (status, text) = fuzz(reads_expiration_as_a_date(), &options).await;
+        assert!(status == expected && text.contains(words), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn released_commands_still_send_an_expiration() {
+    let choices = hex::encode(amqp_codec::conversation::seed(0));
+    for (option, is_sent) in [
+        // An odd seed leaves out some features.
+        ("--seed=1 --conversations=1".to_owned(), true),
+        (format!("--choices={choices}"), true),
+        (format!("--choices=4040:{choices}"), true),
+        (format!("--choices=10004040:{choices}"), false),
+    ] {
+        let has_come = Arc::new(AtomicBool::new(false));
+        let flag = Arc::clone(&has_come);
+        // The message of the probe has no id.
+        let watches = misreads_properties(move |properties| {
+            if properties.expiration.is_some() && properties.message_id.is_some() {
+                flag.store(true, Ordering::Relaxed);
+            }
+        });
+
+        let (status, text) = fuzz(watches, &format!("{option} --timeout-factor=6")).await;
+        assert_eq!(status, 0, "{text}");
+        assert_eq!(has_come.load(Ordering::Relaxed), is_sent, "{option:.20}");
     }
 }
 

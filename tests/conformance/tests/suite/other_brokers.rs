@@ -16,6 +16,7 @@ use amqp_tests::wrong::{
 use tokio::process::Command;
 
 use crate::blame::Faulty;
+use crate::fuzz::reads_expiration_as_a_date;
 
 const ORDER: &str = "basic.publish/mandatory-unroutable-returned-before-ack";
 const MISSING_QUEUE: &str = "routing.default/missing-queue-is-unroutable";
@@ -110,6 +111,23 @@ fn refuses<M: amqp_codec::OwnedMethod>(code: ReplyCode) -> Fault {
 
 fn ignores_rollbacks() -> Fault {
     answers(|_: tx::Rollback| tx::RollbackOk {})
+}
+
+#[tokio::test]
+async fn a_relative_expiration_is_an_extension() {
+    const ALONE: &str = "properties/expiration";
+    const ALL: &str = "properties/all-at-once";
+    let broker = broker([reads_expiration_as_a_date()]).await;
+    let checks = format!("--filter {ALONE} {ALL}");
+
+    let entries = [ALONE, ALL].map(|check| (check, "basic.get-empty"));
+    let released = format!("edition = 8\n{}", unmarked(&entries));
+    let (plain, known) = tokio::join!(
+        run(&broker.url, None, &checks),
+        run(&broker.url, Some(&released), &checks)
+    );
+    assert_eq!(plain.exits(0).others(), [(ALONE, Verdict::Extension)]);
+    assert_eq!(known.exits(0).others(), [(ALONE, Verdict::Deviation)]);
 }
 
 #[tokio::test]
@@ -445,7 +463,7 @@ async fn newer_checks_fail_a_run_only_on_request() {
 
     // The way that the report names: the new profile has the old reasons and the latest edition.
     let adopted = &found.profile;
-    assert!(adopted.contains("\nedition = 8\n"), "{adopted}");
+    assert!(adopted.contains("\nedition = 9\n"), "{adopted}");
     assert!(adopted.contains("mine") && !adopted.contains("newer"));
     let again = run(&broker.url, Some(adopted), &asked).await;
     assert!(!again.exits(0).out.contains("checks are newer"));
