@@ -254,11 +254,11 @@ async fn only_what_is_really_left_is_named() {
     .await;
 
     let (_, text) = compare(&format!(
-        "amqp://{address} --seed 3 --sequences 1 --only= --reduce-seconds 0"
+        "amqp://{address} --seed 10 --sequences 1 --only= --reduce-seconds 0"
     ))
     .await;
     let (report, _) = text.split_once("\n\n").expect(&text);
-    assert!(text.contains("ουρά") || text.contains("οο"), "{text}");
+    assert!(text.contains("ουρά\" durable"), "{text}");
     assert!(
         report.contains("\n  exchange ") && !report.contains("\n  queue "),
         "{text}"
