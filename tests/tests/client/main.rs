@@ -53,6 +53,7 @@ mod load;
 mod missing;
 mod names;
 mod order;
+mod outbox;
 mod publishing;
 mod recovery;
 mod restarts;
