@@ -42,6 +42,7 @@ pub enum Event<P> {
     /// and all other events. A delivery can therefore come before the reply to its consumer's basic.consume.
     Delivered(ConsumerId, Delivery),
     /// basic.recover was sent. The deliveries with these tags can no longer be settled, and will be delivered again.
+    /// That includes those whose settlement still waited for a commit or rollback: it is not sent.
     /// The tags are sorted. A direct reply can have one of them too, but is not redelivered.
     Recovering(ChannelId, Vec<u64>),
     /// The server cancelled the consumer with this tag, for example because its queue was deleted.
