@@ -575,3 +575,22 @@ impl ProtocolHeader {
         buf.put_slice(&self.to_bytes());
     }
 }
+
+/// Names the protocol and gives the four numbers, as in `AMQP 0-10 (header AMQP 1 1 0 10)`.
+impl core::fmt::Display for ProtocolHeader {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        // The numbers have other meanings in each generation, so they do not spell the version.
+        let [.., id, major, minor, revision] = self.to_bytes();
+        let name = match [id, major, minor, revision] {
+            [1, 1, 8, 0] | [1, 1, 9, 1] => "AMQP 0-8",
+            [1, 1, 0, 9] => "AMQP 0-9",
+            [0, 0, 9, 1] => "AMQP 0-9-1",
+            [1, 1, 0, 10] => "AMQP 0-10",
+            [0, 1, 0, 0] => "AMQP 1.0",
+            [2, 1, 0, 0] => "AMQP 1.0 with TLS",
+            [3, 1, 0, 0] => "AMQP 1.0 with SASL",
+            _ => "an unknown protocol",
+        };
+        write!(f, "{name} (header AMQP {id} {major} {minor} {revision})")
+    }
+}

@@ -35,7 +35,7 @@ pub enum UsageError {
         max: u16,
     },
     /// A property of the message was set to an invalid value.
-    #[error("the message's {0} cannot be sent")]
+    #[error("the message's {0} cannot be sent unless {rule}", rule = rule_for(*.0))]
     InvalidProperty(Property),
     /// The message's headers are not a table that brokers accept.
     #[error("the message's headers cannot be sent: {0}")]
@@ -97,6 +97,16 @@ pub enum UsageError {
         /// What to do instead.
         advice: &'static str,
     },
+}
+
+/// The error does not keep the value, so its text names all that the property has to satisfy.
+fn rule_for(property: Property) -> &'static str {
+    match property {
+        Property::Headers => "names and CC/BCC keys have at most 255 bytes, and floats are finite",
+        Property::Expiration => "it is up to ten years in milliseconds, in at most 255 bytes",
+        Property::Timestamp => "it is in 1970 or later",
+        _ => "it has at most 255 bytes",
+    }
 }
 
 /// Converts the error that a caller gets when it builds a `ShortStr` itself. `TooLong` does not name a field, so

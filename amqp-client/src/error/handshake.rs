@@ -39,7 +39,7 @@ impl fmt::Display for Step {
 #[non_exhaustive]
 pub enum HandshakeError {
     /// The server answered with another protocol's header.
-    #[error("the server speaks AMQP {}.{}.{} (protocol id {})", .0.major, .0.minor, .0.revision, .0.id)]
+    #[error("the server speaks {0}")]
     Protocol(ProtocolHeader),
     /// The server expects TLS. Probably the port is wrong, or the URI should begin with `amqps`.
     #[error("the server expects TLS on this port (amqps)")]

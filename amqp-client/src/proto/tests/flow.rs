@@ -417,3 +417,27 @@ fn purge() -> amqp_codec::queue::Purge<'static> {
         ..Default::default()
     }
 }
+
+#[test]
+fn the_error_for_a_text_that_is_too_long_names_the_limit() {
+    let mut session = Session::open();
+    let id = session.confirm_channel(ConfirmOptions::default());
+    let (message, long) = (|| Message::new("x"), "0".repeat(256));
+    for message in [
+        message().content_type(&long),
+        message().content_encoding(&long),
+        message().correlation_id(&long),
+        message().reply_to(&long),
+        message().expiration(&long),
+        message().message_id(&long),
+        message().kind(&long),
+        message().user_id(&long),
+        message().app_id(&long),
+        message().header(&long, 1),
+        message().cc([&long]),
+        message().bcc([&long]),
+    ] {
+        let text = refused(&mut session, id, message).to_string();
+        assert!(text.contains("at most 255 bytes"), "{text}");
+    }
+}

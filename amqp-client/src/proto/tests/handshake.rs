@@ -161,13 +161,20 @@ fn a_close_by_the_server_is_answered_and_reported() {
 
 #[test]
 fn a_split_header_of_another_protocol_is_reported() {
-    for bytes in [
-        [3, 1, 0, 0],
-        [0, 1, 0, 0],
-        [0, 0, 9, 1],
-        [1, 1, 8, 0],
-        [1, 1, 0, 10],
+    for (bytes, name) in [
+        ([0, 1, 0, 0], "AMQP 1.0"),
+        ([2, 1, 0, 0], "AMQP 1.0 with TLS"),
+        ([3, 1, 0, 0], "AMQP 1.0 with SASL"),
+        ([1, 1, 0, 10], "AMQP 0-10"),
+        ([0, 0, 9, 1], "AMQP 0-9-1"),
+        ([1, 1, 0, 9], "AMQP 0-9"),
+        ([1, 1, 8, 0], "AMQP 0-8"),
+        ([1, 1, 9, 1], "AMQP 0-8"),
+        ([0, 2, 0, 0], "an unknown protocol"),
     ] {
+        let [id, major, minor, revision] = bytes;
+        let text =
+            format!("the server speaks {name} (header AMQP {id} {major} {minor} {revision})");
         for cut in 0..8 {
             let mut session = at_step(Step::Start);
             let header = [*b"AMQP", bytes].concat();
@@ -175,18 +182,10 @@ fn a_split_header_of_another_protocol_is_reported() {
             assert!(session.events().is_empty());
             session.feed_bytes(&header[cut..]);
             session.feed_bytes(b"and more");
-            match failure(&mut session) {
-                HandshakeError::Protocol(protocol) => assert_eq!(
-                    [
-                        protocol.id,
-                        protocol.major,
-                        protocol.minor,
-                        protocol.revision
-                    ],
-                    bytes
-                ),
-                other => panic!("{other:?}"),
-            }
+            let error = failure(&mut session);
+            let protocol = ProtocolHeader::parse(&header).expect("a header");
+            assert_eq!(error, HandshakeError::Protocol(protocol));
+            assert_eq!(error.to_string(), text);
             assert!(session.sent().is_empty());
         }
     }
