@@ -16,7 +16,7 @@ mod unread;
 mod waiting;
 mod watch;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 
@@ -306,7 +306,7 @@ struct ChannelSlot {
     settling: Queue<PublishSeq>,
     /// Calls that wait for the end of the channel.
     ending: Queue<()>,
-    consumers: Vec<ConsumerId>,
+    consumers: BTreeSet<ConsumerId>,
     returns: ReturnsQueue,
 }
 
@@ -500,7 +500,7 @@ impl State {
             room: RoomWaiters::default(),
             settling: Queue::default(),
             ending: Queue::default(),
-            consumers: Vec::new(),
+            consumers: BTreeSet::new(),
             returns: ReturnsQueue::default(),
         });
         self.by_number.insert(id.number, slot);

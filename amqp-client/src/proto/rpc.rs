@@ -5,7 +5,7 @@
     reason = "counts methods that were sent and not answered"
 )]
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
 use amqp_codec::{MethodId, ShortStr};
@@ -162,6 +162,11 @@ pub(super) struct RpcQueue {
     /// The methods in sending order. The first `in_flight` of them wait for their replies.
     queue: VecDeque<Rpc>,
     in_flight: usize,
+    /// No method before this index has a request. Thousands of dropped consumers queue as many
+    /// cancels, and each frame would otherwise search them.
+    first_request: usize,
+    /// For each consumer tag, the position of its last cancel in `queue`.
+    last_cancels: BTreeMap<ShortStr<'static>, Position>,
     /// Whether a basic.get need not wait for the replies to earlier gets. That is safe if they are
     /// all alike, because any reply then suits any of them.
     pub(super) pipelines_gets: bool,
@@ -176,14 +181,33 @@ impl RpcQueue {
     pub(super) fn push(&mut self, mut rpc: Rpc) {
         self.last_position += 1;
         rpc.position = self.last_position;
+        if rpc.is_cancel() {
+            let tag = rpc.consumer_tag.clone();
+            self.last_cancels.insert(tag, rpc.position);
+        }
         self.queue.push_back(rpc);
+        self.advance_first_request();
     }
 
-    /// Adds a method to the front of the queue. The client uses this to undo an abandoned request whose reply has just
-    /// arrived.
+    /// Adds a cancel without a request to the front of the queue. The client uses this to undo an
+    /// abandoned consume whose reply has just arrived.
     pub(super) fn push_first(&mut self, rpc: Rpc) {
         debug_assert!(self.in_flight == 0, "no method is in flight after a reply");
+        let tag = rpc.consumer_tag.clone();
+        self.last_cancels.entry(tag).or_insert(rpc.position);
         self.queue.push_front(rpc);
+    }
+
+    fn advance_first_request(&mut self) {
+        let rest = self.queue.iter().skip(self.first_request);
+        self.first_request += rest.take_while(|rpc| rpc.request.is_none()).count();
+    }
+
+    /// The methods whose callers wait for the reply, oldest first.
+    #[inline]
+    pub(super) fn requests(&self) -> impl Iterator<Item = &Rpc> {
+        let rest = self.queue.iter().skip(self.first_request);
+        rest.filter(|rpc| rpc.request.is_some())
     }
 
     /// Returns the method to send now. `None` while it has to wait for an earlier reply.
@@ -253,9 +277,7 @@ impl RpcQueue {
 
     /// Whether a queued method cancels the consumer with this tag.
     pub(super) fn cancels(&self, consumer_tag: &ShortStr<'_>) -> bool {
-        self.queue
-            .iter()
-            .any(|rpc| rpc.is_cancel() && rpc.consumer_tag == *consumer_tag)
+        self.last_cancels.contains_key(consumer_tag.as_bytes())
     }
 
     /// Whether any such method has no reply yet.
@@ -332,7 +354,13 @@ impl RpcQueue {
             return None;
         }
         self.in_flight -= 1;
-        self.queue.pop_front()
+        let rpc = self.queue.pop_front()?;
+        if self.last_cancels.get(rpc.consumer_tag.as_bytes()) == Some(&rpc.position) {
+            self.last_cancels.remove(rpc.consumer_tag.as_bytes());
+        }
+        self.first_request = self.first_request.saturating_sub(1);
+        self.advance_first_request();
+        Some(rpc)
     }
 
     /// Records that the caller no longer waits for `request`. Returns `None` if the request is not in the queue.
@@ -369,8 +397,7 @@ impl RpcQueue {
     /// The earliest deadline of a request. It is that of the oldest, because all wait equally long.
     #[inline]
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        let oldest: &Rpc = self.queue.iter().find(|rpc| rpc.request.is_some())?;
-        oldest.deadline.at()
+        self.requests().next()?.deadline.at()
     }
 
     /// Abandons the oldest request if its deadline has passed.
@@ -384,7 +411,8 @@ impl RpcQueue {
 
     /// Removes all methods. Returns the requests that wait for a reply, with their methods.
     pub(super) fn fail_all(&mut self) -> impl Iterator<Item = (RequestId, MethodId)> + use<> {
-        self.in_flight = 0;
+        (self.in_flight, self.first_request) = (0, 0);
+        self.last_cancels.clear();
         std::mem::take(&mut self.queue)
             .into_iter()
             .filter_map(|rpc| Some((rpc.request?, rpc.method)))

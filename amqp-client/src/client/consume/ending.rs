@@ -109,7 +109,7 @@ async fn keep_too_large(source: &Source) {
 /// in order, and finds no exclusive consumer.
 pub(super) async fn wait_for_dropped(shared: &ConsumeState, queue: &ShortStr<'_>) {
     let released = async {
-        for feed in shared.subscriptions.of(queue) {
+        for feed in shared.subscriptions.if_any_dropped(queue) {
             feed.wait_for(|life| life.phase() != Stopping(Cause::Dropped))
                 .await;
         }

@@ -1,13 +1,12 @@
 //! The subscriptions of a client, and what they pass on to the next one to the same queue.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
 
 use amqp_codec::ShortStr;
 use parking_lot::Mutex;
 
 use super::feed::{Acks, Feed};
-use super::life::Cause;
 use crate::api::Consume;
 
 /// The number of queues for which [`Feeds::note_near_limit`] is remembered.
@@ -17,6 +16,9 @@ const MAX_NEAR_LIMIT: usize = 1024;
 pub(in crate::client) struct Feeds {
     /// Includes the dropped subscriptions whose consumers are still ending.
     all: Mutex<Vec<Weak<Feed>>>,
+    dropped: Mutex<Vec<Weak<Feed>>>,
+    /// For each queue, the addresses of the feeds whose subscriptions are not dropped.
+    subscribed: Mutex<BTreeMap<ShortStr<'static>, BTreeSet<usize>>>,
     /// The queues that have a subscription, and have had a consumer. Only after a consumer does the
     /// broker auto-delete a queue.
     used: Mutex<BTreeSet<ShortStr<'static>>>,
@@ -26,8 +28,13 @@ pub(in crate::client) struct Feeds {
 impl Feeds {
     pub(super) fn add(&self, consume: Consume, acks: Acks) -> Arc<Feed> {
         let feed: Arc<Feed> = Feed::new(consume, acks);
-        let mut feeds = self.all.lock();
-        feeds.retain(|feed| feed.strong_count() > 0);
+        let (queue, address) = (feed.queue().clone(), Arc::as_ptr(&feed).addr());
+        let (mut subscribed, mut feeds) = (self.subscribed.lock(), self.all.lock());
+        subscribed.entry(queue).or_default().insert(address);
+        // Only in place of growing, so that starting many subscriptions takes linear time.
+        if feeds.len() == feeds.capacity() {
+            feeds.retain(|feed| feed.strong_count() > 0);
+        }
         feeds.push(Arc::downgrade(&feed));
         feed
     }
@@ -36,7 +43,12 @@ impl Feeds {
         self.all.lock().iter().filter_map(Weak::upgrade).collect()
     }
 
-    pub(super) fn of(&self, queue: &ShortStr<'_>) -> Vec<Arc<Feed>> {
+    /// The subscriptions to a queue, or none if the client has no dropped one to wait for.
+    pub(super) fn if_any_dropped(&self, queue: &ShortStr<'_>) -> Vec<Arc<Feed>> {
+        self.dropped.lock().retain(|feed| feed.strong_count() > 0);
+        if self.dropped.lock().is_empty() {
+            return Vec::new();
+        }
         let mut feeds: Vec<Arc<Feed>> = self.all();
         feeds.retain(|feed| feed.queue() == queue);
         feeds
@@ -47,9 +59,13 @@ impl Feeds {
     }
 
     /// Returns whether that was the last subscription to a queue that has had a consumer.
-    pub(super) fn note_drop(&self, queue: &ShortStr<'static>) -> bool {
-        let is_dropped = |feed: &Arc<Feed>| feed.phase().cause() == Some(Cause::Dropped);
-        self.of(queue).iter().all(is_dropped) && self.used.lock().remove(queue)
+    pub(super) fn note_drop(&self, feed: &Arc<Feed>) -> bool {
+        let (queue, mut subscribed) = (feed.queue(), self.subscribed.lock());
+        let addresses = subscribed.entry(queue.clone()).or_default();
+        if addresses.remove(&Arc::as_ptr(feed).addr()) {
+            self.dropped.lock().push(Arc::downgrade(feed));
+        }
+        addresses.is_empty() && subscribed.remove(queue).is_some() && self.used.lock().remove(queue)
     }
 
     /// Tells the next subscription that messages of this queue are near their delivery limit.

@@ -244,9 +244,11 @@ impl Drop for Subscription {
     }
 }
 
-fn cancel(client: &ConsumeState, feed: &Feed) {
+fn cancel(client: &ConsumeState, feed: &Arc<Feed>) {
+    // First, so that whoever sees the stop and subscribes again waits for this subscription.
+    let was_last = client.subscriptions.note_drop(feed);
     feed.advance(Trigger::Stop(Cause::Dropped));
-    if client.subscriptions.note_drop(feed.queue()) {
+    if was_last {
         client.topology.forget_if_auto_delete(feed.queue());
     }
 }

@@ -61,7 +61,7 @@ impl State {
             end: None,
         };
         self.consumers.insert(consumer, new);
-        self.channels[slot].consumers.push(consumer);
+        self.channels[slot].consumers.insert(consumer);
     }
 
     pub(super) fn hand_out_delivered(&mut self) {

@@ -76,7 +76,7 @@ impl State {
         if let Some(slot) = self.consumers.get(&consumer).map(|it| it.channel)
             && let Some(channel) = self.channels.get_mut(slot)
         {
-            channel.consumers.retain(|other| *other != consumer);
+            channel.consumers.remove(&consumer);
             self.cancel_and_give_back(slot, consumer);
         }
         self.forget_consumer(consumer);
