@@ -1,5 +1,5 @@
-//! The cost of a frame with many open channels, of idle connections, and of a returned message with many publishes in
-//! flight, with targets.
+//! The cost of a frame with many open channels, of many consumers on a channel, of idle connections,
+//! and of a returned message with many publishes in flight, with targets.
 //!
 //! `cargo bench -p amqp-benches --bench scale -- --check` fails when a target is missed. Without `--bench`, which
 //! `cargo bench` adds, everything runs once with few channels and connections, to test the program itself.
@@ -28,6 +28,8 @@ const MAX_RATIO: f64 = 1.1;
 /// Or how many more instructions a message may need. Each batch sets the confirm deadline once for each channel in it, for
 /// about 200 instructions. With a message on each channel in turn, every message pays for that.
 const MAX_MORE: f64 = 250.0;
+/// How many times the instructions ten times the consumers may need.
+const MAX_CONSUMER_GROWTH: f64 = 13.0;
 /// Bytes of memory for an idle connection.
 const MAX_MEMORY: f64 = 64.0 * 1024.0;
 /// The part of one processor that all idle connections may use, with a heartbeat every two seconds.
@@ -46,6 +48,9 @@ struct Options {
     /// The number of open channels.
     #[arg(long, default_value_t = 2_000)]
     channels: usize,
+    /// The number of consumers on one channel, which is compared with a tenth of it.
+    #[arg(long, default_value_t = 5_000)]
+    consumers: u64,
     /// The number of idle connections.
     #[arg(long, default_value_t = 1_000)]
     connections: usize,
@@ -64,6 +69,7 @@ fn main() -> Result<ExitCode, Failure> {
     let mut options = Options::parse();
     if !options.bench {
         options.channels = 20;
+        options.consumers = 20;
         options.connections = 20;
         options.in_flight = 500;
         options.counted = 2_000;
@@ -72,11 +78,13 @@ fn main() -> Result<ExitCode, Failure> {
     let broker = BrokerProcess::start(Path::new(env!("CARGO_BIN_EXE_null-broker")), 1)?;
     let channels = channels(&options, &broker)?;
     println!();
+    let consumers = consumers(options.consumers, &broker)?;
+    println!();
     let connections = connections(&options, &broker)?;
     println!();
     let returns = returns(options.in_flight)?;
     // With few channels and connections, as in a test of the program, the targets do not apply.
-    let fine = !options.bench || (channels && connections && returns);
+    let fine = !options.bench || (channels && consumers && connections && returns);
     if !fine {
         println!("\nover target: marked with `!`");
     }
@@ -129,6 +137,29 @@ fn instructions(
         args: args.iter().chain(&more).map(ToString::to_string).collect(),
     };
     measure::per_message(options.counted, |count| load.instructions(count))
+}
+
+/// Prints how the cost of consumers grows with their number. Returns whether that is within the target.
+fn consumers(many: u64, broker: &BrokerProcess) -> Result<bool, Failure> {
+    let address = broker.address().to_string();
+    let load = Load {
+        program: PROGRAM.into(),
+        args: vec!["start-and-end".into(), "--address".into(), address],
+    };
+    let few = many / 10;
+    // The process and its connection would otherwise hide some of the growth.
+    let fixed = load.instructions(0)?;
+    let with_few = load.instructions(few)?.saturating_sub(fixed);
+    let with_many = load.instructions(many)?.saturating_sub(fixed);
+
+    let ratio = with_many as f64 / with_few as f64;
+    let fine = ratio <= MAX_CONSUMER_GROWTH;
+    let mark = if fine { "" } else { " !" };
+    println!("| instructions, one channel | {few} consumers | {many} consumers | ratio |");
+    println!("|---|---|---|---|");
+    println!("| start, take, ack, close | {with_few} | {with_many} | {ratio:.1}{mark} |");
+    println!("target: a ratio of at most {MAX_CONSUMER_GROWTH}");
+    Ok(fine)
 }
 
 /// Prints the cost of idle connections. Returns whether it is within the targets.

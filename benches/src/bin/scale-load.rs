@@ -57,6 +57,15 @@ enum Load {
         #[arg(long)]
         count: u64,
     },
+    /// Starts consumers on one channel, takes a message from each, and ends them.
+    StartAndEnd {
+        /// Where the null broker listens, as 127.0.0.1:5672.
+        #[arg(long)]
+        address: SocketAddr,
+        /// Consumers.
+        #[arg(long)]
+        count: u64,
+    },
     /// Publishes from some tasks on one channel.
     Tasks {
         /// Tasks.
@@ -116,6 +125,9 @@ fn main() -> Result<(), Failure> {
             count,
         } => runtime
             .block_on(scale::share(address, count, consumers))?
+            .to_line(),
+        Load::StartAndEnd { address, count } => runtime
+            .block_on(scale::start_and_end(address, count))?
             .to_line(),
         Load::Tasks {
             tasks,

@@ -148,6 +148,34 @@ pub async fn share(address: SocketAddr, count: u64, consumers: u64) -> Result<Re
     Ok(report)
 }
 
+/// Starts `consumers` consumers on one channel, takes and acks one message from each, drops them,
+/// and closes the channel.
+///
+/// # Errors
+/// When the connection or a consumer ends.
+pub async fn start_and_end(address: SocketAddr, consumers: u64) -> Result<Report, Failure> {
+    let connection = open(address).await?;
+    let channel = connection.open_channel().await?;
+    let queue = ShortStr::try_from(format!("deliver:1:{SIZE}"))?;
+    let start = Snapshot::take();
+
+    let mut started = Vec::new();
+    for _ in 0..consumers {
+        let consume = Consume::new(queue.clone()).prefetch(u16::MAX);
+        started.push(channel.consume(consume).await?);
+    }
+    for consumer in &mut started {
+        let delivery = consumer.next().await.ok_or("the consumer has ended")??;
+        delivery.ack()?;
+    }
+    drop(started);
+    channel.close().await?;
+
+    let report = start.report(consumers);
+    connection.close().await?;
+    Ok(report)
+}
+
 /// What is left for one of `many` when a count is divided among them.
 fn part(number: u64, many: u64, count: u64) -> u64 {
     let rest = if number == 0 { count % many } else { 0 };
