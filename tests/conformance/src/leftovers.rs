@@ -10,7 +10,6 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::connection::{BRIEF, Connection};
 use crate::context::Context;
 use crate::escape;
-use crate::event::Event;
 use crate::failure::Failure;
 use crate::record::Leftover;
 use crate::verify;
@@ -51,9 +50,9 @@ impl Leftovers {
             return;
         };
         for leftover in leftovers {
-            match timeout(patience, get_rid_of(&mut connection, &leftover)).await {
-                Ok(Ok(true)) => self.remove(&leftover),
-                Ok(Ok(false)) => {}
+            match timeout(patience, delete(&mut connection, &leftover)).await {
+                Ok(Ok(())) => self.remove(&leftover),
+                Ok(Err(refusal)) if refusal.found.starts_with("channel.close ") => {}
                 Ok(Err(_)) | Err(_) => break,
             }
         }
@@ -96,49 +95,6 @@ async fn connect(context: &Context, patience: Duration) -> Result<Connection, Fa
     }
 }
 
-/// Returns whether it is gone. If the broker refuses to delete it, asks whether it exists.
-async fn get_rid_of(connection: &mut Connection, leftover: &Leftover) -> Result<bool, Failure> {
-    match delete(connection, leftover).await {
-        Err(refusal) if refusal.found.starts_with("channel.close ") => {}
-        deleted => return deleted.map(|()| true),
-    }
-
-    match leftover.clone() {
-        Leftover::Queue(queue) => {
-            let declare = queue::Declare {
-                queue,
-                passive: true,
-                ..Default::default()
-            };
-            connection.send(1, declare).await?;
-        }
-        Leftover::Exchange(exchange) => {
-            let declare = exchange::Declare {
-                exchange,
-                passive: true,
-                ..Default::default()
-            };
-            connection.send(1, declare).await?;
-        }
-    }
-
-    // LavinMQ refuses each method with 406 if its name is not printable ASCII. Nothing has such a name.
-    let missing = [ReplyCode::NOT_FOUND, ReplyCode::PRECONDITION_FAILED];
-    let close = answer(connection).await?.typed::<channel::Close>();
-    Ok(close.is_some_and(|close| missing.contains(&close.reply_code)))
-}
-
-/// The next event on channel 1. If it closes that channel, the channel is opened again.
-async fn answer(connection: &mut Connection) -> Result<Event, Failure> {
-    let event = connection.next_on(1).await;
-    if event.typed::<channel::Close>().is_some() {
-        connection.send(1, channel::CloseOk {}).await?;
-        // If this fails, the next request shows it.
-        let _ = connection.open_channel(1).await;
-    }
-    Ok(event)
-}
-
 /// Deletes it on channel 1.
 pub(crate) async fn delete(
     connection: &mut Connection,
@@ -170,9 +126,14 @@ pub(crate) async fn delete(
             "exchange.delete-ok"
         }
     };
-    let event = answer(connection).await?;
+    let event = connection.next_on(1).await;
     if let Some(Method::QueueDeleteOk(_) | Method::ExchangeDeleteOk(_)) = event.method() {
         return Ok(());
+    }
+    if event.typed::<channel::Close>().is_some() {
+        connection.send(1, channel::CloseOk {}).await?;
+        // If this fails, the next request shows it.
+        let _ = connection.open_channel(1).await;
     }
     // The check may have deleted it, or never declared it.
     let missing = verify::channel_error(&event, 1, &ReplyCode::NOT_FOUND.into());

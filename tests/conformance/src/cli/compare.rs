@@ -16,7 +16,7 @@ use super::common::{BrokerUrl, factor, interrupt, jobs};
 use super::files::{ResultFiles, file};
 use super::progress::TICK;
 use super::{Complaint, broker_at, say, target, target_with};
-use crate::compare::features::{self, Features, QUEUE_TYPE};
+use crate::compare::features::{self, Features, QUEUE_TYPE, QueueTypes};
 use crate::compare::{Brokers, Budget, Case, Endpoint, Kind, Search};
 use crate::context::PREFIX;
 use crate::fuzz::Broker;
@@ -97,18 +97,27 @@ fn feature(name: &str) -> Result<&'static str, String> {
 }
 
 impl CompareArguments {
-    fn wants(&self, feature: &&'static str) -> bool {
-        !self.without.contains(feature)
-            && self.only.as_ref().is_none_or(|only| only.contains(feature))
+    fn uses(&self, feature: &'static str, left_out: &[LeftOut]) -> bool {
+        let is_chosen = self
+            .only
+            .as_ref()
+            .is_none_or(|only| only.contains(&feature));
+        (is_chosen || feature == QUEUE_TYPE)
+            && !self.without.contains(&feature)
+            && left_out.iter().all(|left_out| left_out.feature != feature)
+    }
+
+    fn queue_types(&self, left_out: &[LeftOut]) -> QueueTypes {
+        match self.uses(QUEUE_TYPE, left_out) {
+            true => QueueTypes::Named,
+            false => QueueTypes::Unnamed,
+        }
     }
 
     /// The time counts from this call.
     fn cases(&self, seed: u64, left_out: &[LeftOut]) -> impl Iterator<Item = Case> {
-        let is_refused = |feature| left_out.iter().any(|left_out| left_out.feature == feature);
-        let features: Features = features::all()
-            .filter(|feature| self.wants(feature) && !is_refused(*feature))
-            .collect();
-        let queue_types = left_out::queue_types(self, left_out);
+        let used = features::all().filter(|feature| self.uses(feature, left_out));
+        let (features, queue_types) = (used.collect::<Features>(), self.queue_types(left_out));
 
         let began = Instant::now();
         let (count, seconds): (u64, u64) = match self.sequences {
@@ -256,6 +265,7 @@ fn finish(
     // A reduced case shows its own difference, which may need no message.
     let needs_delivery = findings.kinds.is_empty() && arguments.steps.is_none();
     let is_void = findings.moves == 0 || needs_delivery && findings.deliveries == 0;
+    let one_sided = report.one_sided().join(",");
     let complaint: Option<Complaint> = match &findings.obstacle {
         Some(obstacle) => Some(Complaint::unfit(obstacle)),
         None if search.stop.get() => Some(Complaint::new(1, "the run was interrupted")),
@@ -263,26 +273,20 @@ fn finish(
             1,
             "the brokers have differed, but the repetitions could not finish; try a higher --timeout-factor",
         )),
+        None if arguments.require_same_features && !one_sided.is_empty() => Some(Complaint::new(
+            1,
+            format!("the brokers have different features; --without {one_sided} accepts that"),
+        )),
         None => is_void.then(|| Complaint::new(1, "the run proves nothing: no message came")),
     };
     report.error = complaint.as_ref().map(|complaint| complaint.text.clone());
     report.add(arguments, targets, findings);
     // A file that cannot be written does not cost the text.
-    let written: Result<(), Complaint> = arguments.files.write(&report, || report.junit(arguments));
+    let written: Result<(), Complaint> = arguments.files.write(&report, || report.junit());
     say(out, &report.text(targets))?;
     written?;
-    let one_sided: Vec<&str> = report
-        .one_sided()
-        .map(|left_out| left_out.feature)
-        .collect();
     match complaint {
         Some(complaint) => Err(complaint),
-        None if arguments.require_same_features && !one_sided.is_empty() => {
-            let names = one_sided.join(",");
-            let text =
-                format!("the brokers have different features; --without {names} accepts that");
-            Err(Complaint::new(1, text))
-        }
         None if report.differences.is_empty() => Ok(ExitCode::SUCCESS),
         None => Ok(ExitCode::FAILURE),
     }

@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 
 use super::client::{Client, Endpoint};
 use super::describe;
-use super::seen::{Counts, Seen};
+use super::seen::{Counts, Role, Seen};
 use super::sequence::{
     Action, Message, Mode, Name, Names, QueueType, Sequence, Settlement, Step, method, short,
 };
@@ -79,6 +79,8 @@ pub(super) struct Player<'a> {
     /// The clients with the queues from which they may hold deliveries.
     readers: BTreeSet<(usize, usize)>,
     leftovers: BTreeSet<Leftover>,
+    /// A queue that needs no clean-up if the only reply to the last move has this role.
+    absent_after: Option<(Role, Name)>,
 }
 
 impl<'a> Player<'a> {
@@ -106,6 +108,7 @@ impl<'a> Player<'a> {
             in_transaction: BTreeMap::new(),
             readers: BTreeSet::new(),
             leftovers: BTreeSet::new(),
+            absent_after: None,
         }
     }
 
@@ -245,8 +248,10 @@ impl<'a> Player<'a> {
         (self.seen, self.actor) = (Seen::default(), next.client);
         match &next.method {
             Method::QueueDeclare(declare) if !declare.passive && !declare.queue.is_empty() => {
-                self.leftovers
+                let is_new = self
+                    .leftovers
                     .insert(Leftover::Queue(declare.queue.clone()));
+                self.absent_after = is_new.then(|| (Role::Refusal, declare.queue.clone()));
                 if let Some(queue) = self.sequence.queue_named(&declare.queue) {
                     self.declared.entry(queue).or_insert(declare.clone());
                 }
@@ -254,6 +259,9 @@ impl<'a> Player<'a> {
             Method::ExchangeDeclare(declare) if !declare.passive => {
                 self.leftovers
                     .insert(Leftover::Exchange(declare.exchange.clone()));
+            }
+            Method::QueueDelete(delete) => {
+                self.absent_after = Some((Role::Answer, delete.queue.clone()))
             }
             _ => {}
         }
@@ -304,6 +312,18 @@ impl<'a> Player<'a> {
     }
 
     pub(super) fn end_move(&mut self) {
+        // A broker that cannot handle a queue's name would refuse the clean-up too.
+        if let Some((role, queue)) = self.absent_after.take()
+            && let Some([event]) = self
+                .seen
+                .lanes
+                .get(&self.clients[self.actor].name)
+                .map(Vec::as_slice)
+            && event.role == role
+        {
+            self.leftovers.remove(&Leftover::Queue(queue));
+        }
+
         let (names, counts) = (&self.names, &self.seen.counts);
         self.declared.retain(|_, declare| {
             counts.contains_key(&names.hide(&declare.queue.to_string_lossy()))

@@ -118,7 +118,7 @@ impl<'a> Search<'a> {
         }
 
         // The last sequences may have cost a broker without noticing it.
-        for endpoint in &self.brokers.live {
+        for endpoint in self.brokers.live.iter().filter(|_| !self.stop.get()) {
             endpoint.broker.check().await;
         }
         self.stop_at(self.brokers.loss());

@@ -140,7 +140,7 @@ async fn a_feature_of_only_one_broker_leads_the_report_and_can_fail_the_run() {
     let (status, text) = compare(&run).await;
     let lead = text.lines().nth(1).expect(&text);
     assert!(
-        status == 0 && lead.ends_with("(--with) has: transactions"),
+        status == 0 && lead.ends_with("(--with) has transactions"),
         "{text}"
     );
 
@@ -165,7 +165,9 @@ async fn a_broker_without_queue_types_has_its_other_arguments_compared() {
     let run = "--seed 0 --sequences 6 --only quorum,x-max-length,dead-letters --reduce-seconds 0";
     let (status, text) = compare(&format!("amqp://{address} {run}")).await;
     assert!(
-        status == 0 && text.contains(" has: x-queue-type, quorum\n"),
+        status == 0
+            && text.contains(" has x-queue-type\n")
+            && text.matches("\nleft out ").count() == 2,
         "{text}"
     );
 

@@ -100,7 +100,10 @@ async fn a_broker_that_stops_declaring_is_lost() {
             status == 3 && text.contains("the broker stopped serving"),
             "{text}"
         );
-        assert!(text.contains(" s: no verdict\n"), "{text}");
+        assert!(
+            text.contains(" s: the comparison is incomplete\n"),
+            "{text}"
+        );
         assert!(
             !text.contains("went away") && !text.contains("internal-error"),
             "{text}"

@@ -42,24 +42,14 @@ pub(super) async fn find(
 
     // The other probes depend on this one.
     let mut left_out = Vec::new();
-    if !arguments.without.contains(&QUEUE_TYPE) {
+    if arguments.uses(QUEUE_TYPE, &[]) {
         left_out.extend(probe(QUEUE_TYPE, QueueTypes::Named).await);
     }
-    let types = queue_types(arguments, &left_out);
+    let types = arguments.queue_types(&left_out);
 
-    let wanted = features::all().filter(|feature| arguments.wants(feature));
+    let wanted = features::all().filter(|feature| arguments.uses(feature, &[]));
     let answers = stream::iter(wanted).map(|feature| probe(feature, types));
     let answers = answers.buffered(arguments.jobs).flat_map(stream::iter);
     left_out.extend(answers.collect::<Vec<LeftOut>>().await);
     left_out
-}
-
-pub(super) fn queue_types(arguments: &CompareArguments, left_out: &[LeftOut]) -> QueueTypes {
-    let is_refused = left_out
-        .iter()
-        .any(|left_out| left_out.feature == QUEUE_TYPE);
-    match is_refused || arguments.without.contains(&QUEUE_TYPE) {
-        true => QueueTypes::Unnamed,
-        false => QueueTypes::Named,
-    }
 }

@@ -121,38 +121,27 @@ impl Report {
     }
 
     /// The features that only one of the brokers refuses.
-    pub(super) fn one_sided(&self) -> impl Iterator<Item = &LeftOut> {
-        self.left_out
+    pub(super) fn one_sided(&self) -> Vec<&str> {
+        let one_sided = self
+            .left_out
             .iter()
-            .filter(|left_out| left_out.offered_by.is_some())
+            .filter(|left_out| left_out.offered_by.is_some());
+        one_sided.map(|left_out| left_out.feature).collect()
     }
 
     /// A feature that only one broker has is a difference, so it comes first.
     pub(super) fn left_out_lines(&self) -> String {
-        let mut text = self.one_sided_lines();
-        for LeftOut {
-            feature, reason, ..
-        } in &self.left_out
-        {
-            text += &format!("left out {feature}: {reason}\n");
-        }
-        text
+        let line =
+            |left_out: &LeftOut| format!("left out {}: {}\n", left_out.feature, left_out.reason);
+        self.one_sided_lines() + &self.left_out.iter().map(line).collect::<String>()
     }
 
     fn one_sided_lines(&self) -> String {
-        let lines = self.labels().into_iter().filter_map(|label| {
-            let own = self
-                .one_sided()
-                .filter(|left_out| left_out.offered_by.as_ref() == Some(&label));
-            let names: Vec<&str> = own.map(|left_out| left_out.feature).collect();
-            (!names.is_empty()).then(|| {
-                format!(
-                    "THE FEATURES DIFFER. Only {label} has: {}\n",
-                    names.join(", ")
-                )
-            })
-        });
-        lines.collect()
+        let line = |left_out: &LeftOut| {
+            let (broker, feature) = (left_out.offered_by.as_ref()?, left_out.feature);
+            Some(format!("DIFFERENT FEATURES: only {broker} has {feature}\n"))
+        };
+        self.left_out.iter().filter_map(line).collect()
     }
 
     fn page(&self, difference: &Difference) -> String {
@@ -225,11 +214,11 @@ impl Report {
 
     fn sum(&self) -> String {
         let found: String = match self.differences.len() {
-            0 if self.error.is_some() => "no verdict".to_owned(),
+            0 if self.error.is_some() => "the comparison is incomplete".to_owned(),
             0 if self.accepted.iter().any(|accepted| accepted.sequences > 0) => {
                 "only accepted differences".to_owned()
             }
-            0 if self.one_sided().count() > 0 => {
+            0 if !self.one_sided().is_empty() => {
                 "no difference in the features that both have".to_owned()
             }
             0 => "no difference".to_owned(),
@@ -245,10 +234,7 @@ impl Report {
     }
 
     /// A case for the run itself, and one for each kind and for each feature that is left out.
-    pub(super) fn junit(
-        &self,
-        arguments: &CompareArguments,
-    ) -> Result<String, quick_junit::SerializeError> {
+    pub(super) fn junit(&self) -> Result<String, quick_junit::SerializeError> {
         let mut cases = Cases::new("compare", self.error.as_deref());
         for difference in &self.differences {
             cases.failed(&difference.kind, difference.summary, self.page(difference));
@@ -256,16 +242,8 @@ impl Report {
         for Accepted { kind, sequences } in &self.accepted {
             cases.skipped(kind, &format!("accepted; sequences: {sequences}"));
         }
-        for LeftOut {
-            feature,
-            reason,
-            offered_by,
-        } in &self.left_out
-        {
-            match arguments.require_same_features && offered_by.is_some() {
-                true => cases.failed(feature, "only one broker has this feature", reason.clone()),
-                false => cases.skipped(feature, reason),
-            }
+        for left_out in &self.left_out {
+            cases.skipped(left_out.feature, &left_out.reason);
         }
         cases.into_xml(&self.labels().join(" with "), self.seconds)
     }
