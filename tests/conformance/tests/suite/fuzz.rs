@@ -1,5 +1,6 @@
 //! The command `fuzz`, against the broker in memory.
 
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -8,8 +9,8 @@ use std::time::Duration;
 use amqp_broker::Broker;
 use amqp_codec::{Method, MethodId, ReplyCode, ShortStr, basic, channel, connection, table, tx};
 use amqp_tests::wrong::{
-    Fault, Unit, answers, client, drops, frames, ignores, misreads_properties, nothing, rewrites,
-    rewrites_body, serve,
+    Fault, Out, Passing, Unit, answers, client, drops, fault, frames, ignores, misreads_properties,
+    nothing, rewrites, rewrites_body, serve,
 };
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
@@ -22,25 +23,53 @@ use crate::program::program;
 pub(crate) async fn recorded(broker: &Broker) -> (SocketAddr, Arc<Mutex<Vec<ShortStr<'static>>>>) {
     let declared = Arc::new(Mutex::new(Vec::new()));
     let names = Arc::clone(&declared);
-    let records = frames(move |frame, out| {
-        let mut names = names.lock().expect("no panic");
-        match frame.method() {
-            Some(Method::QueueDeclare(declare))
-                if declare.durable
-                    && !declare.passive
-                    && !declare.exclusive
-                    && !declare.queue.as_bytes().starts_with(b"amq.") =>
-            {
-                names.push(declare.queue)
+    let records = fault(move || {
+        let names = Arc::clone(&names);
+        // By channel, the queue of the last declaration, if that was noted.
+        let mut declaring = HashMap::new();
+        move |passing, out: &mut Out| {
+            let mut names = names.lock().expect("no panic");
+            match &passing {
+                Passing::Client(frame) => match frame.method() {
+                    Some(Method::QueueDeclare(declare)) => {
+                        let stays = declare.durable
+                            && !declare.passive
+                            && !declare.exclusive
+                            && !declare.queue.as_bytes().starts_with(b"amq.");
+                        names.extend(stays.then(|| declare.queue.clone()));
+                        declaring.insert(frame.channel, stays.then_some(declare.queue));
+                    }
+                    Some(Method::ExchangeDeclare(declare)) if !declare.passive => {
+                        names.push(declare.exchange)
+                    }
+                    Some(Method::QueueDelete(delete)) => names.retain(|name| *name != delete.queue),
+                    Some(Method::ExchangeDelete(delete)) => {
+                        names.retain(|name| *name != delete.exchange)
+                    }
+                    _ => {}
+                },
+                Passing::Server(unit) => {
+                    // A refused declaration makes no queue. `compare` declares on channel 1.
+                    let refused = match unit.frames[0].method() {
+                        Some(Method::ChannelClose(close)) => {
+                            (close.class_id, close.method_id, unit.channel)
+                        }
+                        Some(Method::ConnectionClose(close)) => {
+                            (close.class_id, close.method_id, 1)
+                        }
+                        _ => (0, 0, 0),
+                    };
+                    if let (50, 10, channel) = refused
+                        && let Some(Some(queue)) = declaring.remove(&channel)
+                        && let Some(at) = names.iter().rposition(|name| *name == queue)
+                    {
+                        names.remove(at);
+                    }
+                }
+                _ => {}
             }
-            Some(Method::ExchangeDeclare(declare)) if !declare.passive => {
-                names.push(declare.exchange)
-            }
-            Some(Method::QueueDelete(delete)) => names.retain(|name| *name != delete.queue),
-            Some(Method::ExchangeDelete(delete)) => names.retain(|name| *name != delete.exchange),
-            _ => {}
+            out.pass(passing);
         }
-        out.tell_server(&frame);
     });
     (serve(broker.address(), records).await, declared)
 }
