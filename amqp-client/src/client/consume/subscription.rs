@@ -245,12 +245,11 @@ impl Drop for Subscription {
 }
 
 fn cancel(client: &ConsumeState, feed: &Arc<Feed>) {
-    // First, so that whoever sees the stop and subscribes again waits for this subscription.
-    let was_last = client.subscriptions.note_drop(feed);
-    feed.advance(Trigger::Stop(Cause::Dropped));
-    if was_last {
+    // The stop comes last, because whoever sees it may declare the queue and subscribe again.
+    if client.subscriptions.note_drop(feed) {
         client.topology.forget_if_auto_delete(feed.queue());
     }
+    feed.advance(Trigger::Stop(Cause::Dropped));
 }
 
 impl Stream for Subscription {

@@ -573,3 +573,43 @@ async fn a_queue_is_kept_if_the_next_subscription_starts_before_the_last_one_end
     let mut peer = servers.accept().await;
     assert_eq!(accept_declare(&mut peer).await, "used");
 }
+
+/// The thread that cancels stands still where it wakes the reader, until the reader has declared.
+#[tokio::test]
+async fn a_slow_cancel_does_not_forget_a_queue_that_is_declared_again() {
+    use std::sync::{Arc, Mutex, mpsc};
+    use std::task::{Context, Wake, Waker};
+
+    struct Pause(tokio::sync::Notify, Mutex<mpsc::Receiver<()>>);
+    impl Wake for Pause {
+        fn wake(self: Arc<Self>) {
+            if std::thread::current().name() == Some("canceller") {
+                self.0.notify_one();
+                let _ = self.1.lock().unwrap().recv();
+            }
+        }
+    }
+
+    let (broker, client) = stage().await;
+    let topology = || Topology::new().queue(QueueDeclare::new("fleeting").auto_delete());
+    client.declare(topology()).await.unwrap();
+    let mut first = consume(&client, "fleeting").await;
+    let (resume, resumed) = mpsc::channel();
+    let pause = Arc::new(Pause(Default::default(), Mutex::new(resumed)));
+    let waker = Waker::from(Arc::clone(&pause));
+    let polled =
+        futures_util::StreamExt::poll_next_unpin(&mut first, &mut Context::from_waker(&waker));
+    assert!(polled.is_pending());
+
+    let canceller = first.canceller();
+    let thread = std::thread::Builder::new().name("canceller".into());
+    let thread = thread.spawn(move || canceller.cancel()).unwrap();
+    soon("the wake", pause.0.notified()).await;
+    drop(first);
+    client.declare(topology()).await.unwrap();
+    drop(resume);
+    thread.join().unwrap();
+
+    reconnected(&client, || broker.restart()).await;
+    assert!(broker.queue("fleeting").exists());
+}
