@@ -103,7 +103,7 @@ pub enum UsageError {
 fn rule_for(property: Property) -> &'static str {
     match property {
         Property::Headers => "names and CC/BCC keys have at most 255 bytes, and floats are finite",
-        Property::Expiration => "it is up to ten years in milliseconds, in at most 255 bytes",
+        Property::Expiration => "it is whole milliseconds, up to ten years, in at most 255 bytes",
         Property::Timestamp => "it is in 1970 or later",
         _ => "it has at most 255 bytes",
     }
