@@ -62,14 +62,15 @@ enum Command {
     ///
     /// Exit status: 0 if all pass; 1 if one fails, if a required feature is missing, if nothing
     /// was checked, or if the run was interrupted; 2 for wrong arguments and files; 3 if there is no
-    /// broker, or it refuses the login, went away or was not restarted.
+    /// broker, or it refuses the login, went away, stopped serving or was not restarted.
     Fuzz(Box<fuzz::FuzzArguments>),
     /// Plays the same random sequences on two brokers, and reports each kind of difference
     /// (docs/comparing-brokers.md).
     ///
     /// Exit status: 0 if there is no difference, or only accepted ones; 1 if there is another, if
-    /// nothing was compared, or if the run was interrupted; 2 for wrong arguments and files; 3 if
-    /// there is no broker, or it refuses the login, has an alarm, reaches a limit or went away.
+    /// --require-same-features is not met, if nothing was compared, or if the run was interrupted;
+    /// 2 for wrong arguments and files; 3 if there is no broker, or it refuses the login, has an
+    /// alarm, reaches a limit, went away or stopped serving.
     Compare(Box<compare::CompareArguments>),
     /// Makes one HTML page of several results: brokers by checks.
     Matrix {

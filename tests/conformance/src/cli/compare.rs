@@ -104,6 +104,7 @@ impl CompareArguments {
             .is_none_or(|only| only.contains(&feature));
         (is_chosen || feature == QUEUE_TYPE)
             && !self.without.contains(&feature)
+            && !(self.without.contains(&QUEUE_TYPE) && features::needs_queue_type(feature))
             && left_out.iter().all(|left_out| left_out.feature != feature)
     }
 

@@ -110,6 +110,12 @@ pub(crate) fn all() -> impl Iterator<Item = &'static str> {
     FEATURES.iter().map(|(name, _)| *name)
 }
 
+/// Whether only a quorum queue or a stream has this feature.
+pub(crate) fn needs_queue_type(feature: &str) -> bool {
+    let mut probes = FEATURES.iter().filter(|(name, _)| *name == feature);
+    probes.any(|(_, probe)| matches!(probe, Argument(Quorum | Stream, ..)))
+}
+
 /// Why the broker lacks this feature, if it refuses the plainest use. A fault in that use is no
 /// lack: the sequences show it as a difference.
 pub(crate) async fn lack(broker: &Broker<'_>, feature: &str, types: QueueTypes) -> Option<String> {

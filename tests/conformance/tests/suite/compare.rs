@@ -171,6 +171,10 @@ async fn a_broker_without_queue_types_has_its_other_arguments_compared() {
         "{text}"
     );
 
+    let strict = "--require-same-features --without x-queue-type";
+    let (status, text) = compare(&format!("amqp://{address} {run} {strict}")).await;
+    assert!(status == 0 && !text.contains("left out"), "{text}");
+
     let has_no_limit = misreads(|declare: &mut queue::Declare<'static>| {
         declare.arguments.remove("x-max-length");
     });
