@@ -99,7 +99,7 @@ fn check_message(name: &str, error: &Error, failure: &Failure) {
     let closed = error.handshake().unwrap().closed();
     assert_eq!(error.closed(), closed, "{name}");
     let words = match failure {
-        Failure::Protocol(it) => format!("{}.{}.{}", it.major, it.minor, it.revision),
+        Failure::Protocol(header) => header.to_string(),
         Failure::Tls => "expects TLS".to_owned(),
         Failure::NotAmqp => "does not speak AMQP".to_owned(),
         Failure::Version(major, minor) => format!("{major}-{minor}"),
