@@ -16,6 +16,7 @@ const MAX_NEAR_LIMIT: usize = 1024;
 pub(in crate::client) struct Feeds {
     /// Includes the dropped subscriptions whose consumers are still ending.
     all: Mutex<Vec<Weak<Feed>>>,
+    /// Those of `all` that are dropped. Mostly there is none, and a start need not search `all`.
     dropped: Mutex<Vec<Weak<Feed>>>,
     /// For each queue, the addresses of the feeds whose subscriptions are not dropped.
     subscribed: Mutex<BTreeMap<ShortStr<'static>, BTreeSet<usize>>>,
