@@ -242,10 +242,7 @@ async fn greet(
         },
         Event::Malformed(_, bytes) => foreign(bytes)
             .unwrap_or_else(|| Unfit::Unknown(format!("\"{}\"", bytes.escape_ascii()))),
-        Event::Protocol(it) => Unfit::OtherProtocol(format!(
-            "protocol {} version {}.{}.{}",
-            it.id, it.major, it.minor, it.revision
-        )),
+        Event::Protocol(header) => Unfit::OtherProtocol(header.to_string()),
         Event::Silence(_) | Event::Elsewhere(_) => Unfit::Silent,
         Event::End | Event::Reset(_) => Unfit::Hangs,
     };

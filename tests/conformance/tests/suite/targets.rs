@@ -114,7 +114,7 @@ async fn another_protocol() {
     let unfit = unfit(&format!("amqp://{address}")).await;
     assert_eq!(
         unfit,
-        Unfit::OtherProtocol("protocol 3 version 1.0.0".to_owned())
+        Unfit::OtherProtocol("AMQP 1.0 with SASL (header AMQP 3 1 0 0)".to_owned())
     );
 }
 
