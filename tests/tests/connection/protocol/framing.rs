@@ -70,9 +70,9 @@ impl AsyncWrite for OtherHeader {
 }
 
 async fn header_of_another_protocol(broker: &'static Broker) {
-    let answer = match broker.version() {
-        Version::V3_10 => [0, 0, 9, 1],
-        Version::V4_0 | Version::V4_3 => [3, 1, 0, 0],
+    let (answer, name) = match broker.version() {
+        Version::V3_10 => ([0, 0, 9, 1], "AMQP 0-9-1 (header"),
+        Version::V4_0 | Version::V4_3 => ([3, 1, 0, 0], "AMQP 1.0 with SASL"),
     };
     for header in [*b"AMQP\x00\x00\x08\x00", *b"AMQP\x00\x02\x00\x00"] {
         let stream = TcpStream::connect(broker.address()).await.unwrap();
@@ -93,8 +93,7 @@ async fn header_of_another_protocol(broker: &'static Broker) {
             panic!("{header:?}: {error:?}");
         };
         assert_eq!([*id, *major, *minor, *revision], answer, "{header:?}");
-        let text = format!("AMQP {major}.{minor}.{revision}");
-        assert!(format!("{error:#}").contains(&text), "{error}");
+        assert!(format!("{error:#}").contains(name), "{error:#}");
     }
 }
 
