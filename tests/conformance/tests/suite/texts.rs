@@ -12,7 +12,7 @@ const FORGED: &str = "::error::a\n  repeat: touch x\n::error::b";
 
 const SUITE: &str = "--verbose --timeout-factor=6 --filter */server-names-it */answered-with-name* \
     */tag-in-use-refused */mechanisms-not-empty */order-and-duplicates --url";
-const FUZZ: &str = "fuzz --conversations=2 --reduce-seconds=0 --timeout-factor=6";
+const FUZZ: &str = "fuzz --conversations=2 --reduce-seconds=0 --timeout-factor=2";
 const COMPARE: &str = "compare --like=4.0 --seed=0 --sequences=2 --reduce-seconds=0";
 
 fn forged() -> ShortStr<'static> {
