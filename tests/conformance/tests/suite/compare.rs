@@ -5,13 +5,13 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use amqp_broker::{Broker, Permissions};
-use amqp_codec::{Method, MethodId, ReplyCode, basic, connection, queue, table, tx};
+use amqp_codec::{Method, MethodId, basic, queue, table};
 use amqp_tests::wrong::{
-    Fault, Unit, client, frames, method_frame, misreads, rewrites, rewrites_properties, serve,
+    Fault, frames, method_frame, misreads, rewrites, rewrites_properties, serve,
 };
 use tokio::process::Command;
 
-use crate::fuzz::recorded;
+use crate::fuzz::{recorded, refusing};
 use crate::program::{program, send};
 
 async fn compare(line: &str) -> (i32, String) {
@@ -32,11 +32,8 @@ async fn equal_brokers_pass_and_what_one_lacks_is_named() {
         Broker::start().await.expect("a port"),
     );
     let (relay, declared) = recorded(&shared).await;
-    let refuses = client(|_, _: tx::Select, out| {
-        let close = connection::Close::new(ReplyCode::NOT_IMPLEMENTED, "");
-        out.tell_client(&Unit::method(0, &close));
-    });
-    let other = serve(other.address(), refuses).await;
+    let no_transactions = refusing(|method| matches!(method, Method::TxSelect(_)));
+    let other = serve(other.address(), no_transactions).await;
     let urls = format!("amqp://app:xyzzy@{relay}/v --with amqp://{other}");
     let (status, text) = compare(&format!("{urls} --seed 0 --sequences 10")).await;
     assert!(
@@ -115,25 +112,14 @@ pub(crate) async fn behind(fault: Fault) -> (Broker, SocketAddr) {
     (broker, address)
 }
 
-/// Closes the connection at each such method.
-fn refuses(is_refused: fn(&Method<'_>) -> bool) -> Fault {
-    frames(move |frame, out| match frame.method() {
-        Some(method) if is_refused(&method) => {
-            let close = connection::Close::new(ReplyCode::NOT_IMPLEMENTED, "");
-            out.tell_client(&Unit::method(0, &close));
-        }
-        _ => out.tell_server(&frame),
-    })
-}
-
 #[tokio::test]
 async fn a_feature_of_only_one_broker_leads_the_report_and_can_fail_the_run() {
-    let (_first, first) = behind(refuses(|method| {
+    let (_first, first) = behind(refusing(|method| {
         matches!(method, Method::TxSelect(_) | Method::BasicRecover(_))
     }))
     .await;
     let (_second, second) =
-        behind(refuses(|method| matches!(method, Method::BasicRecover(_)))).await;
+        behind(refusing(|method| matches!(method, Method::BasicRecover(_)))).await;
     let run = format!("amqp://{first} --with amqp://{second} --seed 0 --sequences 1");
     let run = format!("{run} --only transactions,recover");
 
@@ -158,7 +144,7 @@ async fn a_feature_of_only_one_broker_leads_the_report_and_can_fail_the_run() {
 
 #[tokio::test]
 async fn a_broker_without_queue_types_has_its_other_arguments_compared() {
-    let (_broker, address) = behind(refuses(|method| {
+    let (_broker, address) = behind(refusing(|method| {
         matches!(method, Method::QueueDeclare(declare) if declare.arguments.contains_key("x-queue-type"))
     }))
     .await;

@@ -74,6 +74,17 @@ pub(crate) async fn recorded(broker: &Broker) -> (SocketAddr, Arc<Mutex<Vec<Shor
     (serve(broker.address(), records).await, declared)
 }
 
+/// Closes the connection at each such method.
+pub(crate) fn refusing(is_refused: fn(&Method<'_>) -> bool) -> Fault {
+    frames(move |frame, out| match frame.method() {
+        Some(method) if is_refused(&method) => {
+            let close = connection::Close::new(ReplyCode::NOT_IMPLEMENTED, "");
+            out.tell_client(&Unit::method(0, &close));
+        }
+        _ => out.tell_server(&frame),
+    })
+}
+
 /// Runs the command on a broker with this fault, and checks that it deletes what it declares.
 async fn fuzz(fault: Fault, options: &str) -> (i32, String) {
     let broker = Broker::start().await.expect("a free port");
@@ -415,13 +426,8 @@ async fn a_command_that_kills_nothing_is_no_fault_of_the_broker() {
 
 #[tokio::test]
 async fn a_broker_without_durable_queues_passes_no_run_with_restarts() {
-    let refuses = frames(|frame, out| match frame.method() {
-        Some(Method::QueueDeclare(declare)) if declare.durable => {
-            let close = connection::Close::new(ReplyCode::NOT_IMPLEMENTED, "");
-            out.tell_client(&Unit::method(0, &close));
-        }
-        _ => out.tell_server(&frame),
-    });
+    let refuses =
+        refusing(|method| matches!(method, Method::QueueDeclare(declare) if declare.durable));
     let options = "--restart=true --conversations=1 --timeout-factor=6";
     let (status, text) = fuzz(refuses, options).await;
     assert!(
