@@ -6,10 +6,12 @@ mod common;
 mod compare;
 mod files;
 mod fuzz;
+mod pair;
 mod progress;
 mod queue_limits;
 mod text;
 mod under_way;
+mod upgrade;
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -64,6 +66,14 @@ enum Command {
     /// was checked, or if the run was interrupted; 2 for wrong arguments and files; 3 if there is no
     /// broker, or it refuses the login, went away, stopped serving or was not restarted.
     Fuzz(Box<fuzz::FuzzArguments>),
+    /// Tells what an upgrade from the broker at URL to another one changes for applications and
+    /// their queues (docs/checking-an-upgrade.md).
+    ///
+    /// Exit status: 0 if there is no change, or only accepted ones; 1 if there is another, if a
+    /// scenario came to no result, or if the run was interrupted; 2 for wrong arguments and files; 3
+    /// if there is no broker, or it refuses the login, has an alarm, reaches a limit, went away or
+    /// stopped serving.
+    UpgradeCheck(Box<upgrade::UpgradeArguments>),
     /// Plays the same random sequences on two brokers, and reports each kind of difference
     /// (docs/comparing-brokers.md).
     ///
@@ -182,6 +192,7 @@ pub async fn main(
         None => check(&arguments.run, control, out).await,
         Some(Command::Client(arguments)) => client::check(&arguments, out).await,
         Some(Command::Fuzz(arguments)) => fuzz::run(&arguments, out).await,
+        Some(Command::UpgradeCheck(arguments)) => upgrade::run(&arguments, out).await,
         Some(Command::Compare(arguments)) => compare::run(&arguments, out).await,
         Some(Command::Matrix { results, output }) => matrix(&results, &output),
         Some(Command::Profile { result, output }) => profile(&result, output.as_deref(), out),

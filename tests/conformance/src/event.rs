@@ -127,7 +127,7 @@ fn found_method(method: &Method<'_>) -> String {
 }
 
 /// A method with its content, as it came.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Content<M> {
     /// The channel.
     pub channel: u16,

@@ -7,8 +7,8 @@
 //!   connections and channels ended.
 //! - [`runner`] and [`preflight`]: run them; [`report`] what was found; [`incident`] when the broker did not survive it.
 //!
-//! The suite for clients is the command `client` of [`cli`], the fuzzer is its command `fuzz`, and
-//! `compare` plays the same sequences on two brokers.
+//! The suite for clients is the command `client` of [`cli`], and the fuzzer is its command `fuzz`.
+//! `upgrade-check` plays fixed scenarios on two brokers, and `compare` random sequences.
 
 mod addresses;
 mod basics;
@@ -41,10 +41,12 @@ pub mod profile;
 mod record;
 pub mod report;
 pub mod runner;
+mod shorthand;
 mod stream;
 pub mod target;
 mod tls;
 mod transcript;
+mod upgrade;
 pub mod verdict;
 pub mod verify;
 mod watch;

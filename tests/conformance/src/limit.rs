@@ -31,7 +31,7 @@ pub(crate) fn reached_in(transcript: &str) -> Option<&str> {
 
 /// Whether a text says that there are too many connections, channels, consumers, queues or
 /// exchanges.
-fn is_named_in(text: &str) -> bool {
+pub(crate) fn is_named_in(text: &str) -> bool {
     const AFTER_THE_NAMES: [&str; 3] = [
         ") is reached",
         "has reached the maximum allowed",

@@ -30,7 +30,7 @@ use tokio::task::JoinHandle;
 pub use access::Permissions;
 pub use builder::Builder;
 pub use client::Client;
-pub use definitions::DefinitionsError;
+pub use definitions::{DefinitionsError, Export, ExportedQueue};
 pub use faults::{Fault, Often, OnConnect, OnDeliver, OnPublish};
 pub use host::{DeprecatedFeature, UnknownVersion, Version};
 pub use queue::{NotArrived, NotEmpty, Queue};

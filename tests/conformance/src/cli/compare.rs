@@ -5,45 +5,30 @@ mod report;
 
 use std::convert::Infallible;
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
 
 use amqp_broker::{DeprecatedFeature, Version};
 use clap::{Args, value_parser};
 
-use super::common::{BrokerUrl, factor, interrupt, jobs};
-use super::files::{ResultFiles, file};
+use super::common::{interrupt, jobs};
+use super::pair::{Compared, Pair, start_in_memory};
 use super::progress::TICK;
-use super::{Complaint, broker_at, say, target, target_with};
+use super::{Complaint, say, target};
 use crate::compare::features::{self, Features, QUEUE_TYPE, QueueTypes};
-use crate::compare::{Brokers, Budget, Case, Endpoint, Kind, Search};
-use crate::context::PREFIX;
-use crate::fuzz::Broker;
-use crate::input;
-use crate::report::text::cut;
+use crate::compare::{Brokers, Budget, Case, Endpoint, Search};
 use crate::target::Target;
 use left_out::LeftOut;
-use report::{Compared, Report};
+use report::Report;
 
-/// The environment variable with the password for a URL of `--with` that has none.
-const WITH_PASSWORD: &str = "AMQP_CONFORMANCE_WITH_PASSWORD";
 const SECONDS: u64 = 20;
 /// By default a slow machine plays so many all the same. Fewer would miss too much.
 const SEQUENCES_MIN: u64 = 72;
-const ACCEPT_MAX_MIB: u64 = 1;
 
 #[derive(Debug, Args)]
 pub(super) struct CompareArguments {
     #[command(flatten)]
-    url: BrokerUrl,
-    /// Compares with this live broker instead of the one in memory. Without a password in the URL,
-    /// it is that in the variable AMQP_CONFORMANCE_WITH_PASSWORD, or guest.
-    #[arg(long, value_name = "URL", conflicts_with = "like")]
-    with: Option<String>,
-    /// What the broker in memory behaves like: RabbitMQ 4.0 or 4.3, lavinmq or robustmq.
-    #[arg(long, value_name = "VERSION", default_value = "4.3")]
-    like: Version,
+    pair: Pair,
     /// Begins no further sequence after this time [default: 20, but not before 72 sequences; no
     /// limit with --sequences]
     #[arg(long, value_parser = value_parser!(u64).range(1..))]
@@ -58,9 +43,6 @@ pub(super) struct CompareArguments {
     #[arg(long, value_name = "NUMBER,...", value_delimiter = ',')]
     #[arg(requires = "seed", conflicts_with_all = ["seconds", "sequences"])]
     steps: Option<Vec<usize>>,
-    /// A file with kinds of differences that do not fail the run, one on a line. # begins a remark.
-    #[arg(long, value_name = "FILE", value_parser = file())]
-    accept: Vec<PathBuf>,
     #[arg(help = format!("Leaves out these features: {}", feature_names()))]
     #[arg(long, value_name = "FEATURE,...", value_delimiter = ',', value_parser = feature)]
     without: Vec<&'static str>,
@@ -76,11 +58,6 @@ pub(super) struct CompareArguments {
     /// How long to look for shorter sequences, at the end and after each 500 sequences.
     #[arg(long, value_name = "SECONDS", default_value_t = 20)]
     reduce_seconds: u64,
-    /// Multiplies every wait, for a slow machine, or a broker that is far away.
-    #[arg(long, value_name = "FACTOR", default_value_t = 1.0, value_parser = factor)]
-    timeout_factor: f64,
-    #[command(flatten)]
-    files: ResultFiles,
 }
 
 fn feature_names() -> String {
@@ -138,59 +115,27 @@ impl CompareArguments {
     }
 }
 
-fn read_accepted(path: &Path) -> Result<Vec<Kind>, Complaint> {
-    let text: String =
-        input::read(path, ACCEPT_MAX_MIB).map_err(|error| Complaint::file(path, error))?;
-    text.lines()
-        .flat_map(|line| line.split('\r'))
-        .zip(1..)
-        .map(|(line, number)| (line.split('#').next().unwrap_or_default().trim(), number))
-        .filter(|(name, _)| !name.is_empty())
-        .map(|(name, number): (&str, usize)| {
-            // The line is not quoted: a wrong file may have secrets.
-            name.parse()
-                .map_err(|error| Complaint::file(path, format_args!("line {number}: {error}")))
-        })
-        .collect()
-}
-
 pub(super) async fn run(
     arguments: &CompareArguments,
     out: &mut impl Write,
 ) -> Result<ExitCode, Complaint> {
-    let mut accepted: Vec<Kind> = Vec::new();
-    for path in &arguments.accept {
-        accepted.extend(read_accepted(path)?);
-    }
-    let mut targets: Vec<Target> = vec![target(arguments.url.as_str())?];
-    if let Some(url) = &arguments.with {
-        targets.push(target_with(url, WITH_PASSWORD)?);
-    }
-    arguments.files.ensure_distinct(&arguments.accept)?;
-    arguments.files.prepare()?;
-    let mut compared: Vec<Compared> = Vec::new();
-    for target in &targets {
-        let name: String = cut(&broker_at(target, arguments.timeout_factor).await?, 60);
-        let url: Option<String> = Some(target.url());
-        compared.push(Compared { name, url });
-    }
-    let memory: amqp_broker::Broker = start_in_memory(arguments, &compared).await?;
-    if arguments.with.is_none() {
-        let name: String = format!("in-memory {}", arguments.like);
-        compared.push(Compared { name, url: None });
-    }
+    let pair = &arguments.pair;
+    let accepted = pair.accepted()?;
+    let (targets, compared) = pair.prepare(&[]).await?;
+    let memory = start_in_memory(memory_settings(pair, &compared)).await?;
     let in_memory: Target = target(&memory.url())?;
     let mut brokers = Brokers {
         live: Vec::new(),
-        memory: endpoint(arguments, &in_memory).await,
+        memory: Endpoint::new(pair.broker(&in_memory, "compare").await).await,
     };
     for target in &targets {
-        brokers.live.push(endpoint(arguments, target).await);
+        let broker = pair.broker(target, "compare").await;
+        brokers.live.push(Endpoint::new(broker).await);
     }
     let seed: u64 = arguments.seed.unwrap_or(rand::random::<u32>().into());
     let mut report = Report::new(compared, seed);
     say(out, &report.heading())?;
-    let search = Search::new(&brokers, accepted, arguments.jobs, arguments.timeout_factor);
+    let search = Search::new(&brokers, accepted, arguments.jobs, pair.timeout_factor);
     let searched: Result<(), Complaint> = tokio::select! {
         searched = compare(arguments, &brokers, &search, &mut report, out) => searched,
         complaint = interrupt(&search.stop, &targets) => Err(complaint),
@@ -205,31 +150,18 @@ pub(super) async fn run(
     finish(arguments, &targets, &search, report, out)
 }
 
-/// Beside two live brokers it only shows what to wait for, so it is made as like them as it can be.
-async fn start_in_memory(
-    arguments: &CompareArguments,
-    live: &[Compared],
-) -> Result<amqp_broker::Broker, Complaint> {
+/// Beside two live brokers, the one in memory only shows what to wait for, so it is made as like them as it can be.
+fn memory_settings(pair: &Pair, live: &[Compared]) -> amqp_broker::Builder {
     let older = ["3.", "4.0", "4.1", "4.2"].map(|series| format!("RabbitMQ {series}"));
     let is_older = |broker: &Compared| older.iter().any(|old| broker.name.starts_with(old));
-    let builder: amqp_broker::Builder = amqp_broker::Broker::builder();
-    let builder: amqp_broker::Builder = match arguments.with {
-        None => builder.version(arguments.like),
+    let builder = amqp_broker::Broker::builder();
+    match pair.with {
+        None => builder.version(pair.like),
         Some(_) if live.iter().all(is_older) => builder.version(Version::V4_0),
         Some(_) => builder
             .version(Version::V4_3)
             .permit_deprecated(DeprecatedFeature::TransientQueues),
-    };
-    let started: io::Result<amqp_broker::Broker> = builder.start().await;
-    started.map_err(|error| {
-        Complaint::unfit(format_args!("the broker in memory cannot start: {error}"))
-    })
-}
-
-async fn endpoint<'a>(arguments: &CompareArguments, target: &'a Target) -> Endpoint<'a> {
-    let mut broker: Broker<'_> = Broker::new(target, arguments.timeout_factor, None).await;
-    broker.prefix = format!("{PREFIX}.compare.");
-    Endpoint::new(broker).await
+    }
 }
 
 async fn compare(
@@ -281,9 +213,9 @@ fn finish(
         None => is_void.then(|| Complaint::new(1, "the run proves nothing: no message came")),
     };
     report.error = complaint.as_ref().map(|complaint| complaint.text.clone());
-    report.add(arguments, targets, findings);
+    report.add(&arguments.pair, targets, findings);
     // A file that cannot be written does not cost the text.
-    let written: Result<(), Complaint> = arguments.files.write(&report, || report.junit());
+    let written = arguments.pair.files.write(&report, || report.junit());
     say(out, &report.text(targets))?;
     written?;
     match complaint {

@@ -17,6 +17,7 @@ pub(super) struct Progress {
     bar: Option<ProgressBar>,
     total: usize,
     strict: bool,
+    pub(super) bad: &'static str,
     done: Cell<usize>,
     failed: Cell<usize>,
 }
@@ -32,6 +33,7 @@ impl Progress {
             bar,
             total,
             strict,
+            bad: "failed",
             done: Cell::new(0),
             failed: Cell::new(0),
         }
@@ -47,13 +49,17 @@ impl Progress {
         }
         // The others were not selected.
         if result.order < self.total {
-            let done = self.done.get() + 1;
-            self.done.set(done);
-            if self.bar.is_some()
-                || (done < self.total && done.is_multiple_of((self.total / 10).max(10)))
-            {
-                self.show();
-            }
+            self.advance(false);
+        }
+    }
+
+    pub(super) fn advance(&self, has_failed: bool) {
+        let done = self.done.get() + 1;
+        self.done.set(done);
+        self.failed.set(self.failed.get() + usize::from(has_failed));
+        let is_milestone = done < self.total && done.is_multiple_of((self.total / 10).max(10));
+        if self.bar.is_some() || is_milestone {
+            self.show();
         }
     }
 
@@ -65,14 +71,14 @@ impl Progress {
     }
 
     fn show(&self) {
-        let (done, total, failed) = (self.done.get(), self.total, self.failed.get());
+        let (done, total, failed, bad) = (self.done.get(), self.total, self.failed.get(), self.bad);
         match &self.bar {
             Some(bar) => bar.set_position(done as u64),
             // The run goes on if nobody reads this.
             None => {
                 _ = writeln!(
                     io::stderr(),
-                    "progress: {done} of {total} checks, {failed} failed"
+                    "progress: {done} of {total} checks, {failed} {bad}"
                 )
             }
         }

@@ -11,10 +11,10 @@ use super::kind::Class;
 use super::sequence::Message;
 
 /// The parts of an event that may differ while the brokers stay in the same state.
-pub(super) type Details = BTreeMap<(Class, String), String>;
+pub(crate) type Details = BTreeMap<(Class, String), String>;
 
 /// A method with the fields that are set.
-pub(super) fn method(method: &Method<'_>) -> String {
+pub(crate) fn method(method: &Method<'_>) -> String {
     let debug: String = format!("{method:?}");
     let inner: Option<(&str, &str)> = debug
         .split_once(" { ")
@@ -55,7 +55,7 @@ pub(super) fn publish(message: &Message) -> String {
 }
 
 /// A body without the dots that fill it. Different bodies get different texts.
-pub(super) fn body(bytes: &[u8]) -> String {
+pub(crate) fn body(bytes: &[u8]) -> String {
     let len: usize = bytes
         .iter()
         .rposition(|&byte| byte != b'.')
@@ -74,7 +74,7 @@ pub(super) fn body(bytes: &[u8]) -> String {
 }
 
 /// The properties that are set, and the headers. An empty table of headers counts as none.
-pub(super) fn content(properties: &Properties<'_>) -> Details {
+pub(crate) fn content(properties: &Properties<'_>) -> Details {
     let mut details = Details::new();
     macro_rules! add {
         ($($field:ident $name:literal)*) => {$(

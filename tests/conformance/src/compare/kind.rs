@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
+use serde::{Serialize, Serializer};
+
 /// What differs. The most harmful comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Class {
@@ -55,7 +57,7 @@ impl Class {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Kind {
     pub(crate) class: Class,
-    words: BTreeSet<String>,
+    pub(crate) words: BTreeSet<String>,
 }
 
 /// A word can be the name of a header, which the broker has chosen.
@@ -66,12 +68,12 @@ fn fits_a_word(char: char) -> bool {
 }
 
 impl Kind {
-    pub(super) fn new(class: Class) -> Self {
+    pub(crate) fn new(class: Class) -> Self {
         let words: BTreeSet<String> = BTreeSet::new();
         Self { class, words }
     }
 
-    pub(super) fn with<'w>(mut self, words: impl IntoIterator<Item = &'w str>) -> Self {
+    pub(crate) fn with<'w>(mut self, words: impl IntoIterator<Item = &'w str>) -> Self {
         let fit = |char: char| if fits_a_word(char) { char } else { '_' };
         for word in words.into_iter().filter(|word| !word.is_empty()) {
             let word: String = word.chars().take(WORD_MAX).map(fit).collect();
@@ -86,7 +88,7 @@ impl Kind {
     }
 
     /// Whether the other kind is this one, or a narrower one.
-    pub(super) fn covers(&self, other: &Self) -> bool {
+    pub(crate) fn covers(&self, other: &Self) -> bool {
         [other.class, Class::Any].contains(&self.class) && self.words.is_subset(&other.words)
     }
 }
@@ -98,6 +100,12 @@ impl fmt::Display for Kind {
             write!(f, "{}{word}", if index == 0 { ':' } else { '+' })?;
         }
         Ok(())
+    }
+}
+
+impl Serialize for Kind {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
     }
 }
 

@@ -5,7 +5,7 @@
 //! they have `seen`. `search` does that for many seeds, and its `findings` are sorted by `kind`.
 
 mod client;
-mod describe;
+pub(crate) mod describe;
 pub(crate) mod features;
 mod findings;
 mod generator;
@@ -20,6 +20,6 @@ mod working;
 
 pub(crate) use client::Endpoint;
 pub(crate) use findings::Findings;
-pub(crate) use kind::Kind;
+pub(crate) use kind::{Class, Kind};
 pub(crate) use play::{Brokers, Case};
 pub(crate) use search::{Budget, Search};

@@ -3,6 +3,8 @@
 use amqp_codec::basic::Properties;
 use amqp_codec::{Method, ShortStr, basic, queue};
 
+pub(super) use crate::shorthand::{method, short};
+
 pub(super) type Name = ShortStr<'static>;
 
 /// How a client sets up its channel, each time that it opens it.
@@ -172,17 +174,3 @@ impl Names {
         })
     }
 }
-
-pub(super) fn short(text: &str) -> Name {
-    ShortStr::cut(text).into_owned()
-}
-
-/// A method whose other fields have their defaults: `method!(basic::Get { queue })`.
-macro_rules! method {
-    ($class:ident::$method:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {{
-        #[allow(clippy::needless_update, reason = "some methods have no other fields")]
-        let fields = amqp_codec::$class::$method { $($field $(: $value)?,)* ..Default::default() };
-        amqp_codec::Method::from(fields)
-    }};
-}
-pub(super) use method;

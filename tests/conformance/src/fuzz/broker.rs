@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, RwLock, RwLockReadGuard};
 use tokio::time::{sleep, timeout};
 
-use crate::connection::Connection;
+use crate::connection::{Connection, Login};
 use crate::context::Context;
 use crate::control::Control;
 use crate::incident::Lost;
@@ -94,7 +94,7 @@ impl<'a> Broker<'a> {
         format!("{}{:08x}", self.prefix, rand::random::<u32>())
     }
 
-    pub(super) fn scaled(&self, time: Duration) -> Duration {
+    pub(crate) fn scaled(&self, time: Duration) -> Duration {
         time.mul_f64(self.timeout_factor)
     }
 
@@ -167,10 +167,14 @@ impl<'a> Broker<'a> {
 
     /// A connection after the handshake.
     pub(crate) async fn open(&self) -> Result<Connection, Failure> {
+        self.open_as(&self.target.login()).await
+    }
+
+    pub(crate) async fn open_as(&self, login: &Login) -> Result<Connection, Failure> {
         let context: Context = preflight::context(self.target, self.timeout_factor, Chop::Nothing);
         let mut connection: Connection = context.connect().await?;
         connection.set_patience(self.scaled(PATIENCE));
-        connection.handshake(&context.login()).await?;
+        connection.handshake(login).await?;
         Ok(connection)
     }
 

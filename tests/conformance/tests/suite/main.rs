@@ -19,3 +19,4 @@ mod support;
 mod targets;
 mod texts;
 mod tls;
+mod upgrade;

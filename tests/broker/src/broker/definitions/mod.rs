@@ -1,6 +1,7 @@
 //! RabbitMQ's definitions: reads a file when it is given to the builder, and declares its content at the start.
 
 mod accounts;
+mod export;
 mod file;
 mod topology;
 
@@ -13,6 +14,7 @@ use super::host::{Client, ConnectionId, Policy};
 use super::refusal::Refusal;
 use super::server::Shared;
 use crate::json::printable;
+pub use export::{Export, ExportedQueue};
 pub(super) use file::read;
 
 /// Why definitions were not loaded.
@@ -57,6 +59,8 @@ fn lines(items: &[String]) -> String {
 pub(super) struct Definitions {
     items: Vec<Item>,
     not_honoured: Vec<String>,
+    /// Those lines of `not_honoured` that stand for a whole policy.
+    ignored_policies: Vec<String>,
 }
 
 #[derive(Clone)]

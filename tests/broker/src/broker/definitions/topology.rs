@@ -60,8 +60,9 @@ impl Reader<'_> {
         let definition = with_integers(&item.need("definition")?);
         self.finish(label, item);
         let pattern = Regex::new(&pattern).inspect_err(|error| {
-            self.definitions
-                .leave_out(label, &format!("the pattern is not supported: {error}"));
+            let reason = format!("the pattern is not supported: {error}");
+            self.definitions.leave_out(label, &reason);
+            (self.definitions.ignored_policies).push(format!("{label}: {reason}"));
         });
         Ok(pattern.ok().map(|pattern| Policy {
             name: name.to_string(),

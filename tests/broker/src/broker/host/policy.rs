@@ -5,7 +5,7 @@ use regex_lite::Regex;
 
 use super::super::refusal::Refusal;
 use super::arguments::age;
-use super::rules::Rules;
+use super::rules::{Rules, Version};
 
 /// A policy, as RabbitMQ exports it.
 #[derive(Debug, Clone)]
@@ -67,7 +67,7 @@ fn fits(key: &str, value: &Value<'_>) -> Option<bool> {
 
 /// The policies of a virtual host.
 #[derive(Debug, Default)]
-pub(super) struct Policies(Vec<Policy>);
+pub(crate) struct Policies(Vec<Policy>);
 
 /// The definitions that apply to one queue or exchange.
 #[derive(Debug, Clone, Copy, Default)]
@@ -78,7 +78,7 @@ pub(super) struct Applied<'p> {
 
 impl Policies {
     /// Adds or replaces a policy. Returns the keys that have no effect here.
-    pub(super) fn add(&mut self, policy: Policy) -> Result<Vec<String>, Refusal> {
+    pub(crate) fn add(&mut self, policy: Policy) -> Result<Vec<String>, Refusal> {
         if !APPLY_TO.contains(&&*policy.apply_to) {
             let text = format!(
                 "apply-to is {:?}, and none of {APPLY_TO:?}",
@@ -111,6 +111,22 @@ impl Policies {
             ["all", "queues", rules.in_policies].contains(&&*policy.apply_to)
                 && !rules.foreign_keys.iter().any(is_foreign)
         })
+    }
+
+    /// What the policies of a queue set together in RabbitMQ 4.0. An unknown type has none.
+    pub(crate) fn merged(&self, name: &ShortStr<'_>, queue_type: &str) -> Table<'static> {
+        let mut types = Version::V4_0.queue_types().iter();
+        let rules = types.find(|rules| rules.name == queue_type);
+        let applied = rules.map_or_else(Applied::default, |rules| self.of_queue(name, rules));
+
+        let mut merged = Table::EMPTY;
+        for (key, value) in applied.users.into_iter().chain(applied.operators).flatten() {
+            let limits = applied.numbers(key.as_str().unwrap_or_default());
+            let lowest = limits.filter(|limit| *limit >= 0).min();
+            merged.remove(&key);
+            merged.extend([(key.clone(), lowest.map_or(value, Value::from))]);
+        }
+        merged
     }
 
     pub(super) fn of_exchange(&self, name: &ShortStr<'_>) -> Applied<'_> {

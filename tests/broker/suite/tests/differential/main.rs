@@ -1,6 +1,6 @@
 //! `amqp-conformance compare` finds no difference between the broker in memory and live RabbitMQ,
-//! apart from the bugs of RabbitMQ in the files beside this one. At the end, both brokers are
-//! restarted, and must keep the same.
+//! apart from the bugs of RabbitMQ in the files beside this one. Nor does `upgrade-check`. At the
+//! end, both brokers are restarted, and must keep the same.
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -41,24 +41,38 @@ fn seeds() -> Range<u64> {
     }
 }
 
-async fn compare(address: SocketAddr, version: Version) -> ExitCode {
-    let seeds = seeds();
-    assert!(!seeds.is_empty(), "AMQP_DIFFERENTIAL_SEEDS has no seed");
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/differential");
-    let arguments = Arguments::parse_from([
+const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/differential");
+
+async fn run(command: &str, address: SocketAddr, version: Version, options: &[String]) -> ExitCode {
+    let (url, like) = (
+        format!("amqp://guest:guest@{address}"),
+        format!("--like={version}"),
+    );
+    let words = [
         "amqp-conformance",
-        "compare",
-        &format!("amqp://guest:guest@{address}"),
-        &format!("--like={version}"),
-        &format!("--seed={}", seeds.start),
-        &format!("--sequences={}", seeds.end - seeds.start),
-        &format!("--accept={folder}/rabbitmq-{version}.txt"),
+        command,
+        &url,
+        &like,
         "--timeout-factor=2",
-    ]);
+    ];
+    let arguments =
+        Arguments::parse_from(words.into_iter().chain(options.iter().map(String::as_str)));
+
     let mut report = Vec::new();
     let status = cli::main(arguments, None, &mut report).await;
     eprintln!("{}", String::from_utf8_lossy(&report));
     status
+}
+
+async fn compare(address: SocketAddr, version: Version) -> ExitCode {
+    let seeds = seeds();
+    assert!(!seeds.is_empty(), "AMQP_DIFFERENTIAL_SEEDS has no seed");
+    let options = [
+        format!("--seed={}", seeds.start),
+        format!("--sequences={}", seeds.end - seeds.start),
+        format!("--accept={FOLDER}/rabbitmq-{version}.txt"),
+    ];
+    run("compare", address, version, &options).await
 }
 
 async fn agrees_with(version: Version) {
@@ -79,6 +93,9 @@ async fn agrees_with(version: Version) {
         status == ExitCode::SUCCESS,
         "the broker in memory differs from RabbitMQ {version}"
     );
+    let queues = [format!("--definitions={FOLDER}/queues.json")];
+    assert!(run("upgrade-check", other, version, &queues).await == ExitCode::SUCCESS);
+
     if let Some(node) = node {
         let like = version.to_string().parse().unwrap();
         let memory = amqp_broker::Broker::builder().version(like);

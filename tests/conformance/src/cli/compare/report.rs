@@ -4,9 +4,9 @@ use serde::Serialize;
 
 use super::super::PASSWORD;
 use super::super::files::Cases;
+use super::super::pair::{Compared, Pair, WITH_PASSWORD};
 use super::super::under_way::{self, UnderWay};
 use super::left_out::LeftOut;
-use super::{CompareArguments, WITH_PASSWORD};
 use crate::compare::features::{QUEUE_TYPE, QueueTypes};
 use crate::compare::{Case, Findings};
 use crate::escape;
@@ -37,13 +37,6 @@ pub(super) struct Report {
 }
 
 #[derive(Debug, Serialize)]
-pub(super) struct Compared {
-    pub(super) name: String,
-    /// Without the password. The broker in memory has none.
-    pub(super) url: Option<String>,
-}
-
-#[derive(Debug, Serialize)]
 pub(super) struct Difference {
     kind: String,
     summary: &'static str,
@@ -70,17 +63,12 @@ impl Report {
         }
     }
 
-    pub(super) fn add(
-        &mut self,
-        arguments: &CompareArguments,
-        targets: &[Target],
-        findings: Findings,
-    ) {
+    pub(super) fn add(&mut self, pair: &Pair, targets: &[Target], findings: Findings) {
         (self.sequences, self.steps, self.deliveries) =
             (findings.sequences, findings.moves, findings.deliveries);
         (self.by_timing, self.unexamined) = (findings.by_timing, findings.unexamined);
         for (case, moves) in findings.under_way {
-            let repeat = repeat(arguments, targets, &case);
+            let repeat = repeat(pair, targets, &case);
             self.under_way.push(UnderWay::new(case.seed, moves, repeat));
         }
         for (kind, tally) in findings.accepted {
@@ -92,7 +80,7 @@ impl Report {
                 kind: kind.to_string(),
                 summary: kind.class.summary(),
                 sequences: finding.sequences.count(),
-                repeat: repeat(arguments, targets, &finding.example.case),
+                repeat: repeat(pair, targets, &finding.example.case),
                 steps: finding.example.moves,
                 answers: finding.example.answers,
                 is_reduced: finding.is_reduced,
@@ -112,10 +100,7 @@ impl Report {
     }
 
     pub(super) fn heading(&self) -> String {
-        let brokers = self.brokers.iter().map(|broker| match &broker.url {
-            Some(url) => format!("{} at {url}", broker.name),
-            None => broker.name.clone(),
-        });
+        let brokers = self.brokers.iter().map(Compared::to_string);
         let brokers: String = brokers.collect::<Vec<String>>().join(" with ");
         escape::line(&format!("comparing {brokers}, from seed {}", self.seed)) + "\n"
     }
@@ -249,12 +234,12 @@ impl Report {
     }
 }
 
-fn repeat(arguments: &CompareArguments, targets: &[Target], case: &Case) -> String {
+fn repeat(pair: &Pair, targets: &[Target], case: &Case) -> String {
     let quote = |url: String| shlex::try_quote(&url).unwrap_or_default().into_owned();
     let urls = targets.iter().map(Target::url).map(quote);
     let mut words: Vec<String> = vec![urls.collect::<Vec<String>>().join(" --with ")];
-    if arguments.with.is_none() {
-        words.push(format!("--like={}", arguments.like));
+    if pair.with.is_none() {
+        words.push(format!("--like={}", pair.like));
     }
     let steps: Vec<String> = case.steps.iter().flatten().map(usize::to_string).collect();
     let features: Vec<&str> = case.features.iter().copied().collect();
@@ -266,8 +251,8 @@ fn repeat(arguments: &CompareArguments, targets: &[Target], case: &Case) -> Stri
     if case.queue_types == QueueTypes::Unnamed {
         words.push(format!("--without={QUEUE_TYPE}"));
     }
-    if arguments.timeout_factor != 1.0 {
-        words.push(format!("--timeout-factor={}", arguments.timeout_factor));
+    if pair.timeout_factor != 1.0 {
+        words.push(format!("--timeout-factor={}", pair.timeout_factor));
     }
     format!("amqp-conformance compare {}", words.join(" "))
 }

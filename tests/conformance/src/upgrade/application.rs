@@ -1,0 +1,160 @@
+//! Takes the steps of a scenario on one broker, as an application would.
+
+mod channel;
+mod consuming;
+mod declaring;
+mod publishing;
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use amqp_codec::{MethodId, ShortStr, basic};
+use futures_util::FutureExt as _;
+use tokio::time::{sleep, timeout};
+
+use super::inventory::Trial;
+use super::outcome::{Fact, Outcome};
+use super::shape::Shape;
+use super::step::{Step, WAIT};
+use crate::connection::Connection;
+use crate::event::{Content, SILENCE};
+use crate::failure::{Failure, TIMEOUT};
+use crate::fuzz::Broker;
+use crate::limit;
+use crate::record::Leftover;
+use crate::shorthand::{method, short};
+
+type Name = ShortStr<'static>;
+type Message = Content<basic::Deliver<'static>>;
+/// Most steps tell in words what the application has seen.
+type Result<T = String, E = Failure> = std::result::Result<T, E>;
+/// An error is an obstacle to the whole run.
+type Played = Result<Outcome, String>;
+
+const CHANNEL: u16 = 1;
+/// A broker that drips could take its time with each answer.
+const DEADLINE: Duration = Duration::from_secs(120);
+/// What a failure expects, if a message has not come.
+const A_MESSAGE: &str = "a message";
+/// No scenario publishes so many.
+const MESSAGES_MAX: u16 = 50;
+
+#[derive(Default)]
+pub(super) struct Application {
+    shape: Shape,
+    /// What all its names begin with.
+    prefix: String,
+    /// How long to go on listening after the broker has shown that nothing more should come.
+    quiet: Duration,
+    connection: Option<Connection>,
+    queue: Name,
+    exchange: Name,
+    leftovers: Vec<Leftover>,
+    last_sent: Option<MethodId>,
+    is_transactional: bool,
+    consumers: u8,
+    published: usize,
+    /// How many of the publishes were neither nacked nor returned.
+    taken: usize,
+    /// Deliveries that came before a step asked for them.
+    inbox: VecDeque<Message>,
+    /// The delivery tags that are not settled.
+    held: Vec<u64>,
+    last: Message,
+    outcome: Outcome,
+}
+
+impl Application {
+    /// Takes the steps on private queues, and deletes those.
+    pub(super) async fn play(broker: &Broker<'_>, trial: &Trial<'_>, quiet: Duration) -> Played {
+        let mut application = Self {
+            shape: trial.shape.clone(),
+            prefix: broker.new_prefix() + ".",
+            quiet: broker.scaled(quiet),
+            ..Self::default()
+        };
+        let taking = async {
+            application.connect(broker, None).await?;
+            for step in trial.steps {
+                let fact = application.take(broker, *step).await?;
+                application.outcome.facts.push(fact);
+            }
+            Ok(())
+        };
+        let taken = timeout(broker.scaled(DEADLINE), taking).await;
+        let obstacle = match taken.unwrap_or_else(|_| Err(Failure::new("an end", TIMEOUT))) {
+            Ok(()) => None,
+            Err(failure) => application.give_up(broker, failure).await,
+        };
+
+        application.close().await;
+        broker.clean_up(&application.leftovers).await;
+        let obstacle = obstacle.map(|obstacle| format!("{}: {obstacle}", broker.target));
+        obstacle.map_or(Ok(application.outcome), Err)
+    }
+
+    async fn take(&mut self, broker: &Broker<'_>, step: Step) -> Result<Fact> {
+        let seen = match step {
+            Step::Inspect => return Ok(Fact::Inspected(self.inspect())),
+            Step::Call(method) => self.call(method(self.queue.clone())).await,
+            Step::Declare(settings) => self.declare(settings).await,
+            Step::Bind(kind, key) => self.route(kind, key).await,
+            Step::Reconnect(frame_max) => self.connect(broker, Some(frame_max)).await,
+            Step::Begin => self.reopen(method!(tx::Select {})).await,
+            Step::Publish(count, form) => self.publish_all(count, form).await,
+            Step::Consume(arguments) => self.consume(arguments).await,
+            Step::Receive => self.receive().await,
+            Step::Get => self.get().await,
+            Step::Work(count) => self.work(count).await,
+            Step::Collect => self.collect().await,
+            Step::Settle(way) => self.settle(way).await,
+            Step::KeepFailing(way) => self.keep_failing(way).await,
+            Step::Retry(way) => self.retry(way).await,
+            Step::ReadDeadLetters => self.dead_letters().await,
+            Step::Delete => self.delete().await,
+            Step::AwaitDeletion => self.await_deletion().await,
+            Step::Wait => sleep(WAIT).map(|()| Ok(String::new())).await,
+        };
+        seen.map(Fact::Seen)
+    }
+
+    /// Makes the failure the last fact. Returns what keeps the whole run from going on.
+    async fn give_up(&mut self, broker: &Broker<'_>, failure: Failure) -> Option<String> {
+        let method = self.last_sent.unwrap_or(MethodId::CONNECTION_OPEN);
+        let fact = match (&*failure.expected, &*failure.found) {
+            (A_MESSAGE, SILENCE) => Fact::Missing,
+            (_, answer) => Fact::Refused(format!("{method} gets {answer}")),
+        };
+        let text = reply_text(&failure).replace(&self.prefix, "");
+        self.outcome.facts.push(fact);
+        self.outcome.reply_text = text.replace(r#"\""#, "\"");
+
+        if limit::is_named_in(&text) {
+            return Some(format!("{text}; a lower --jobs needs less"));
+        } else if let Some(reason) = self.connection.as_ref().and_then(Connection::alarm) {
+            return Some(format!("it has an alarm ({reason})"));
+        } else if failure.may_be_the_end() {
+            broker.check().await;
+        }
+        broker.loss().map(|lost| lost.to_string())
+    }
+
+    fn name(&self, what: &str) -> Name {
+        short(&format!("{}{what}", self.prefix))
+    }
+}
+
+/// The detail of a failure shows its frame. Further lines of a text describe the node's settings.
+fn reply_text(failure: &Failure) -> &str {
+    let frame = failure.detail.as_deref().unwrap_or_default();
+    let (_, rest) = frame.split_once("reply_text: \"").unwrap_or_default();
+    let text = rest.split_once(r"\n").or(rest.rsplit_once('"'));
+    text.unwrap_or_default().0
+}
+
+fn list(items: &[String], if_empty: &str) -> String {
+    match items {
+        [] => if_empty.to_owned(),
+        _ => items.join(", "),
+    }
+}

@@ -1,0 +1,177 @@
+//! The steps that receive and settle messages.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use amqp_codec::{Table, table};
+use tokio::time::{Instant, sleep};
+
+use super::super::shape::{DEAD_LETTERS, DELIVERY_LIMIT, Setting, parse};
+use super::super::step::{SHORT_TTL, Way};
+use super::{A_MESSAGE, Application, MESSAGES_MAX, Name, Result, list};
+use crate::compare::Class;
+use crate::compare::describe::{self, Details};
+use crate::event::SILENCE;
+use crate::failure::Failure;
+use crate::shorthand::{method, short};
+
+const FAILURES_MAX: u32 = 30;
+const RETRIES: u32 = 3;
+/// A node can be told to put these on each message.
+const STAMPS: [&str; 3] = ["timestamp", "timestamp_in_ms", "x-routed-by"];
+/// The pause before a queue is asked again.
+const AGAIN: Duration = Duration::from_millis(20);
+
+impl Application {
+    pub(super) async fn consume(&mut self, settings: &[Setting]) -> Result {
+        let mut arguments = Table::EMPTY;
+        if self.shape.has("stream") {
+            arguments.insert("x-stream-offset", "first")?;
+        }
+        for (key, value) in settings {
+            arguments.insert(*key, parse(value))?;
+        }
+
+        let consumer_tag = short(&char::from(b'A' + self.consumers).to_string());
+        self.consumers += 1;
+        let consume =
+            method! { basic::Consume { queue: self.queue.clone(), consumer_tag, arguments } };
+        self.call(consume).await
+    }
+
+    /// Holds the next message, and returns its name.
+    pub(super) async fn receive(&mut self) -> Result {
+        let timeout = self.connection()?.patience();
+        self.has_delivery_within(timeout).await?;
+        let message = self.inbox.pop_front();
+        let message = message.ok_or_else(|| Failure::new(A_MESSAGE, SILENCE))?;
+
+        self.held.push(message.method.delivery_tag);
+        self.last = message;
+        Ok(describe::body(&self.last.body))
+    }
+
+    pub(super) async fn get(&mut self) -> Result {
+        let queue = self.queue.clone();
+        self.call(method!(basic::Get { queue })).await?;
+        self.receive().await
+    }
+
+    pub(super) fn inspect(&self) -> Details {
+        let last = &self.last;
+        let mut details = describe::content(&last.properties);
+        let mut add = |name: &str, value| details.insert((Class::Delivery, name.to_owned()), value);
+        add("redelivered", last.method.redelivered.to_string());
+        add("exchange", format!("{:?}", last.method.exchange));
+        add("routing-key", format!("{:?}", last.method.routing_key));
+
+        details.retain(|(_, name), _| !STAMPS.contains(&name.as_str()));
+        for value in details.values_mut() {
+            *value = value.replace(&self.prefix, "");
+        }
+        details
+    }
+
+    pub(super) async fn work(&mut self, count: usize) -> Result {
+        let mut names = Vec::new();
+        for _ in 0..count {
+            names.push(self.receive().await?);
+            self.settle(Way::Ack).await?;
+        }
+        Ok(format!("the consumer gets {}", names.join(", ")))
+    }
+
+    pub(super) async fn collect(&mut self) -> Result {
+        let mut shares = BTreeMap::<Name, String>::new();
+        while self.held.len() < MESSAGES_MAX.into() && self.has_more().await? {
+            let tag = self.inbox[0].method.consumer_tag.clone();
+            let start = format!("consumer {tag} gets");
+            *shares.entry(tag).or_insert(start) += &format!(" {}", self.receive().await?);
+        }
+        Ok(list(&Vec::from_iter(shares.into_values()), "no delivery"))
+    }
+
+    /// What the queue sends before its first answer reaches the application before the second.
+    async fn has_more(&mut self) -> Result<bool> {
+        if self.inbox.is_empty() {
+            self.ask().await?;
+            self.ask().await?;
+        }
+        self.has_delivery_within(self.quiet).await
+    }
+
+    pub(super) async fn settle(&mut self, way: Way) -> Result {
+        let multiple = self.held.len() > 1;
+        let delivery_tag = self.held.drain(..).max().unwrap_or_default();
+        let settlement = match way {
+            Way::Ack => method!(basic::Ack { delivery_tag }),
+            Way::Discard => method!(basic::Reject { delivery_tag }),
+            Way::Reject => method! { basic::Reject { delivery_tag, requeue: true } },
+            Way::Nack => method! { basic::Nack { delivery_tag, multiple, requeue: true } },
+            Way::Recover => return self.call(method!(basic::Recover { requeue: true })).await,
+            Way::Close => {
+                self.reopen(method!(confirm::Select {})).await?;
+                return self.consume(&[]).await;
+            }
+        };
+        self.send(settlement).await
+    }
+
+    pub(super) async fn keep_failing(&mut self, way: Way) -> Result {
+        let limit = self.shape.0.get(DELIVERY_LIMIT);
+        let limit = limit.map_or(String::new(), |limit| format!(", at a limit of {limit}"));
+        for deliveries in 1..=FAILURES_MAX {
+            self.receive().await?;
+            self.settle(way).await?;
+            if !self.has_delivery_within(self.quiet).await? {
+                // A quorum queue applies a settlement later, but before it takes another consumer.
+                self.consume(&[]).await?;
+            }
+
+            if !self.has_more().await? {
+                self.dead_letters().await?;
+                let end = match self.held.len() {
+                    0 => "dropped",
+                    _ => "dead-lettered",
+                };
+                return Ok(format!("{end} after {deliveries} deliveries{limit}"));
+            }
+        }
+        Ok(format!("delivered more than {FAILURES_MAX} times"))
+    }
+
+    pub(super) async fn retry(&mut self, way: Way) -> Result {
+        let arguments = table! {
+            "x-message-ttl" => parse(SHORT_TTL),
+            DEAD_LETTERS => "",
+            "x-dead-letter-routing-key" => self.queue.clone(),
+        };
+        self.declare_helper(self.name("retries"), arguments).await?;
+
+        for _ in 0..RETRIES {
+            self.receive().await?;
+            if let Way::Ack = way {
+                self.last.method.routing_key = self.name("retries");
+                self.publish(&self.last.clone()).await?;
+            }
+            self.settle(way).await?;
+        }
+        self.receive().await
+    }
+
+    /// They are read with basic.get, because a consumer would make `redelivered` depend on timing.
+    pub(super) async fn dead_letters(&mut self) -> Result {
+        let deadline = Instant::now() + self.connection()?.patience();
+        let mut names = Vec::new();
+        while self.shape.has(DEAD_LETTERS) && names.len() < MESSAGES_MAX.into() {
+            let queue = self.name("dead-letters");
+            self.call(method!(basic::Get { queue })).await?;
+            match self.inbox.len() {
+                0 if self.held.len() >= self.taken || Instant::now() >= deadline => break,
+                0 => sleep(AGAIN).await,
+                _ => names.push(self.receive().await?),
+            }
+        }
+        Ok(format!("dead letters: {}", list(&names, "none")))
+    }
+}

@@ -1,0 +1,103 @@
+//! The steps that publish.
+
+use amqp_codec::basic::{self, Properties};
+use amqp_codec::{Array, Method, MethodId, Table, Value, table};
+
+use super::super::step::{Form, REPLY_TO};
+use super::{Application, CHANNEL, Message, Result, list};
+use crate::compare::describe;
+use crate::shorthand::short;
+
+const PERSISTENT: u8 = 2;
+
+impl Application {
+    pub(super) async fn publish_all(&mut self, count: usize, form: Form) -> Result {
+        let mut problems = Vec::new();
+        for index in 0..count {
+            self.published += 1;
+            let message = self.compose(form, index);
+            match self.publish(&message).await? {
+                None => self.taken += 1,
+                Some(how) => problems.push(format!("{} is {how}", describe::body(&message.body))),
+            }
+        }
+        Ok(list(&problems, "confirmed"))
+    }
+
+    fn compose(&self, form: Form, index: usize) -> Message {
+        let mut message = Message::default();
+        let (key, properties) = (&mut message.method.routing_key, &mut message.properties);
+        let mut body = format!("m{}", self.published);
+        (*key, properties.delivery_mode) = (self.queue.clone(), Some(PERSISTENT));
+
+        match form {
+            Form::Plain => {}
+            Form::Bare => *properties = Properties::EMPTY,
+            Form::Full => *properties = full_properties(),
+            Form::Bytes(size) => body += &".".repeat(size - body.len()),
+            Form::Priorities(priorities) => match priorities[index] {
+                0 => body = "none".to_owned(),
+                priority => (body, properties.priority) = (priority.to_string(), Some(priority)),
+            },
+            Form::Expiring(ttl) => properties.expiration = Some(short(ttl)),
+            Form::Keys(keys) => {
+                (body, *key) = (format!("key:{}", keys[index]), short(keys[index]));
+                properties.headers = Some(table! { "key" => keys[index] }.into());
+            }
+            Form::CopiedBy(header) => {
+                let headers = Table::from_iter([(short(header), Array::from_iter(["copy"]))]);
+                properties.headers = Some(headers.into());
+            }
+            Form::Request => properties.reply_to = Some(REPLY_TO),
+            Form::Reply => *key = self.last.properties.reply_to.clone().unwrap_or_default(),
+        }
+        message.body = body.into();
+        message
+    }
+
+    /// Waits for the confirm, except in a transaction. Tells if the message is nacked or returned.
+    pub(super) async fn publish(&mut self, message: &Message) -> Result<Option<&'static str>> {
+        let publish = basic::Publish {
+            exchange: self.exchange.clone(),
+            routing_key: message.method.routing_key.clone(),
+            mandatory: !self.is_transactional,
+            ..Default::default()
+        };
+        self.last_sent = Some(MethodId::BASIC_PUBLISH);
+        let connection = self.connection()?;
+        let sending = connection.send_content(CHANNEL, publish, &message.properties, &message.body);
+        sending.await?;
+
+        let mut problem = None;
+        while !self.is_transactional {
+            match self.answer().await? {
+                Method::BasicReturn(_) => problem = Some("returned"),
+                Method::BasicAck(_) => break,
+                _ => return Ok(Some("nacked")),
+            }
+        }
+        Ok(problem)
+    }
+}
+
+/// There is no decimal, because RabbitMQ cannot store one in a stream.
+fn full_properties() -> Properties<'static> {
+    let headers = table! {
+        "text" => "grüß", "truth" => true, "small" => 7_i32, "large" => 1_i64 << 50, "real" => 0.5,
+        "time" => Value::Timestamp(1_600_000_000), "bytes" => Value::Bytes(b"\0\xff".into()),
+        "null" => Value::Void, "list" => Array::from_iter(["a", "b"]), "map" => table! { "a" => 1 },
+        "x-own" => "text",
+    };
+    Properties {
+        content_type: Some(short("application/json")),
+        content_encoding: Some(short("gzip")),
+        headers: Some(headers.into()),
+        delivery_mode: Some(PERSISTENT),
+        correlation_id: Some(short("request-1")),
+        reply_to: Some(short("replies")),
+        message_id: Some(short("message-1")),
+        kind: Some(short("order.created")),
+        app_id: Some(short("shop")),
+        ..Properties::EMPTY
+    }
+}

@@ -1,0 +1,280 @@
+//! The command `upgrade-check`, with brokers in memory on both sides.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+
+use amqp_broker::{Broker, Permissions};
+use amqp_codec::{Method, MethodId, ReplyCode, basic, channel, queue};
+use amqp_tests::wrong::{Action, Fault, Unit, drops, frames, nothing, rewrites, serve};
+use serde_json::{Value, json};
+
+use crate::compare::behind;
+use crate::fuzz::{recorded, refusing};
+use crate::program::program;
+
+struct Checked {
+    status: i32,
+    text: String,
+    json: Value,
+    xml: String,
+}
+
+impl Checked {
+    fn kinds(&self) -> Vec<&str> {
+        let changes = self.json["changes"].as_array().expect(&self.text);
+        changes
+            .iter()
+            .filter_map(|change| change["kind"].as_str())
+            .collect()
+    }
+}
+
+async fn check(options: &str, definitions: &Value, accepted: &str) -> Checked {
+    let folder = tempfile::tempdir().expect("a folder");
+    let [export, accept, json, xml] =
+        ["export", "accept", "json", "xml"].map(|name| folder.path().join(name));
+    std::fs::write(&export, definitions.to_string()).expect("a file");
+    std::fs::write(&accept, accepted).expect("a file");
+
+    let files =
+        format!("--definitions {export:?} --accept {accept:?} --json {json:?} --junit {xml:?}");
+    let words = shlex::split(&format!("upgrade-check {options} --jobs 64 {files}")).expect("words");
+    let (status, text) = program(&words.iter().map(String::as_str).collect::<Vec<_>>()).await;
+    let [json, xml] = [json, xml].map(|path| std::fs::read_to_string(path).unwrap_or_default());
+    let json = serde_json::from_str(&json).unwrap_or_default();
+    Checked {
+        status,
+        text,
+        json,
+        xml,
+    }
+}
+
+fn one_queue() -> Value {
+    json!({"queues": [{"name": "q"}]})
+}
+
+/// Checks the upgrade from one faulty broker to another.
+async fn between(old: Fault, new: Fault, definitions: &Value, options: &str) -> Checked {
+    let ((_old, old), (_new, new)) = (behind(old).await, behind(new).await);
+    check(
+        &format!("amqp://{old} --with amqp://{new} {options}"),
+        definitions,
+        "",
+    )
+    .await
+}
+
+/// Keeps all that clients send.
+async fn overheard(address: SocketAddr) -> (SocketAddr, Arc<Mutex<Vec<u8>>>) {
+    let sent = Arc::new(Mutex::new(Vec::new()));
+    let all = Arc::clone(&sent);
+    let fault = frames(move |frame, out| {
+        if frame.payload.len() < 10_000 {
+            all.lock().expect("no panic").extend(&frame.payload);
+        }
+        out.tell_server(&frame);
+    });
+    (serve(address, fault).await, sent)
+}
+
+#[tokio::test]
+async fn the_changes_name_the_queues_of_the_export_and_the_broker_never_hears_of_them() {
+    let rights = r"^(amqp-conformance\.|amq\.gen-|amq\.default$)";
+    let rights = Permissions::new(rights, rights, rights).expect("a pattern");
+    let old = Broker::builder().virtual_host("v").user("app", "xyzzy");
+    let old = old
+        .permissions("app", "v", rights)
+        .start()
+        .await
+        .expect("a port");
+    let (relay, declared) = recorded(&old).await;
+    let (relay, sent) = overheard(relay).await;
+    let definitions = json!({
+        "users": [{"name": "admin", "password_hash": "c2VjcmV0aGFzaA=="}],
+        "policies": [
+            {"name": "p", "pattern": "^own-o", "definition": {"delivery-limit": 100, "consumer-timeout": 1}},
+            {"name": "ahead", "pattern": "^(?!amq)", "definition": {"max-length": 1}},
+        ],
+        "queues": [
+            {"name": "own-orders<\u{1b}>", "type": "quorum", "arguments": {"x-dead-letter-exchange": "own-x"}},
+            {"name": "own-mails", "arguments": {"x-queue-version": 1, "x-queue-master-locator": "random"}},
+            {"name": "own-bills", "type": "quorum", "arguments": {"x-plugin": "own-value"}},
+        ],
+    });
+
+    let url = format!("amqp://app:xyzzy@{relay}/v --like 4.3");
+    let first = check(&url, &definitions, "").await;
+    let Checked {
+        text, json, xml, ..
+    } = &first;
+    #[rustfmt::skip]
+    assert_eq!(first.kinds(), [
+        "messages:repeated-nacks", "answer:x-queue-master-locator", "answer:x-queue-version", "answer:frame-max",
+        "answer:durable", "order:priorities", "confirms:direct-reply-to", "header:x-acquired-count",
+        "header:x-delivery-count", "delivery:redelivered", "reply-code:global-prefetch",
+    ], "{text}");
+    assert_eq!((first.status, xml.matches("<failure ").count()), (1, 11));
+    let [dropped, dead] = [0, 1].map(|index| &json["changes"][0]["cases"][index]);
+    assert_eq!(dropped["before"], "dropped after 21 deliveries");
+    assert_eq!(dropped["queues"], json!(["own-bills"]));
+    assert_eq!(
+        dead["before"],
+        "dead-lettered after 6 deliveries, at a limit of 5"
+    );
+    assert_eq!(dead["now"], "delivered more than 30 times");
+
+    let not_tried = &json["not_tried"];
+    let hidden = "all other scenarios, because a broker refuses the declaration";
+    assert_eq!(not_tried[hidden], json!(["own-mails"]));
+    assert_eq!(not_tried["the argument x-plugin"], json!(["own-bills"]));
+    assert!(text.contains("\n- the policy key consumer-timeout\n    for own-orders<\\u{1b}>\n"));
+    assert!(text.contains("\n- the policy \"ahead\" in \"/\": the pattern is not supported"));
+    for output in [text, &json.to_string(), xml] {
+        assert!(
+            ["xyzzy", "c2VjcmV0", "\x1b"]
+                .iter()
+                .all(|secret| !output.contains(secret))
+        );
+    }
+    assert!(!String::from_utf8_lossy(&sent.lock().expect("no panic")).contains("own-"));
+    assert_eq!(*declared.lock().expect("no panic"), [""; 0]);
+
+    let lines = "answer\nheader\nmessages:repeated-nacks # ours\norder:priorities\nany:global-prefetch\n\
+        confirms\ndelivery\norder:misspelt";
+    let second = check(&url, &definitions, lines).await;
+    assert_eq!(
+        (second.status, &second.json["accepted"]),
+        (0, &json["changes"])
+    );
+    assert!(
+        second
+            .text
+            .contains("\naccepted, but not seen: order:misspelt\n")
+    );
+}
+
+#[tokio::test]
+async fn a_cause_that_shows_in_many_scenarios_has_one_entry() {
+    let no_qos = refusing(|method| matches!(method, Method::BasicQos(_)));
+    let marks = rewrites(|deliver: &mut basic::Deliver<'static>| deliver.redelivered = true);
+    let faults = [
+        (nothing(), &[][..]),
+        (no_qos, &["answer:transactions"]),
+        (marks, &["delivery:redelivered"]),
+    ];
+    let runs = faults.map(async |(fault, kinds)| {
+        let checked = between(nothing(), fault, &one_queue(), "").await;
+        assert_eq!(checked.kinds(), kinds, "{}", checked.text);
+        assert_eq!(checked.status, i32::from(!kinds.is_empty()));
+    });
+    futures_util::future::join_all(runs).await;
+}
+
+fn refusing_argument(key: &'static str) -> Fault {
+    frames(move |frame, out| match frame.method() {
+        Some(Method::QueueDeclare(queue::Declare { arguments, .. }))
+            if arguments.contains_key(key) =>
+        {
+            let close = channel::Close::new(ReplyCode::PRECONDITION_FAILED, "no");
+            out.tell_client(&Unit::method(frame.channel, &close));
+        }
+        _ => out.tell_server(&frame),
+    })
+}
+
+#[tokio::test]
+async fn the_same_refusal_for_another_reason_is_a_change() {
+    let arguments = json!({"x-expires": 1, "x-max-priority": 1});
+    let definitions = json!({"queues": [{"name": "q", "arguments": arguments}]});
+    let (old, new) = (
+        refusing_argument("x-expires"),
+        refusing_argument("x-max-priority"),
+    );
+    let checked = between(old, new, &definitions, "").await;
+    assert_eq!(
+        checked.kinds(),
+        ["answer:x-max-priority", "reply-code:x-expires"]
+    );
+}
+
+#[tokio::test]
+async fn what_has_no_result_does_not_pass() {
+    let deaf = || drops(MethodId::BASIC_DELIVER);
+    let dies = frames(|frame, out| match frame.method() {
+        Some(Method::TxSelect(_)) => out.act(Action::Cut),
+        _ => out.tell_server(&frame),
+    });
+    let full = frames(|frame, out| match frame.method() {
+        Some(Method::TxSelect(_)) => {
+            let close = channel::Close::new(ReplyCode::NOT_ALLOWED, "the limit (1) is reached");
+            out.tell_client(&Unit::method(frame.channel, &close));
+        }
+        _ => out.tell_server(&frame),
+    });
+    let (queue, brief) = (one_queue(), "--timeout-factor 0.3");
+    let (silent, losing, cut, limited) = tokio::join!(
+        between(deaf(), deaf(), &queue, brief),
+        between(nothing(), deaf(), &queue, brief),
+        between(nothing(), dies, &queue, ""),
+        between(nothing(), full, &queue, ""),
+    );
+
+    assert!(
+        silent.status == 1 && silent.text.contains(": the check is incomplete\n"),
+        "{}",
+        silent.text
+    );
+    assert!(
+        losing.kinds().contains(&"messages:missing"),
+        "{}",
+        losing.text
+    );
+    assert_eq!(cut.kinds(), ["answer:transactions"]);
+    assert!(
+        limited.status == 3 && limited.text.contains("a lower --jobs"),
+        "{}",
+        limited.text
+    );
+}
+
+#[tokio::test]
+async fn a_bad_export_is_refused_before_any_connection() {
+    let flags = [
+        "x-expires",
+        "x-max-length",
+        "x-max-length-bytes",
+        "x-message-ttl",
+        "x-max-priority",
+        "x-delivery-limit",
+        "x-consumer-timeout",
+        "x-max-in-memory-bytes",
+    ];
+    let queues = (0..256).map(|number| {
+        let chosen = (0..8)
+            .filter(|bit| number >> bit & 1 == 1)
+            .map(|bit| (flags[bit].to_owned(), json!(1)));
+        json!({"name": number.to_string(), "arguments": serde_json::Map::from_iter(chosen)})
+    });
+    for (definitions, complaint) in [
+        (
+            json!({"queues": Vec::from_iter(queues)}),
+            "256 shapes, but --max-shapes is 200",
+        ),
+        (
+            json!({"queues": [{"name": "a"}, {"name": 1}]}),
+            "`queues[1].name` must be a string",
+        ),
+        (
+            json!({"asyncapi": "3.0.0"}),
+            "not a JSON object with `users`, `queues`",
+        ),
+    ] {
+        let checked = check("amqp://a..b", &definitions, "").await;
+        assert!(
+            checked.status == 2 && checked.text.contains(complaint),
+            "{}",
+            checked.text
+        );
+    }
+}
