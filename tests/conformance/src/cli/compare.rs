@@ -67,7 +67,7 @@ fn feature_names() -> String {
 
 /// The empty name makes `--only=` possible.
 fn feature(name: &str) -> Result<&'static str, String> {
-    let known: Option<&str> = features::all()
+    let known = features::all()
         .chain([QUEUE_TYPE, ""])
         .find(|known| *known == name);
     known.ok_or_else(|| format!("the features are {}", feature_names()))
@@ -98,12 +98,12 @@ impl CompareArguments {
         let (features, queue_types) = (used.collect::<Features>(), self.queue_types(left_out));
 
         let began = Instant::now();
-        let (count, seconds): (u64, u64) = match self.sequences {
+        let (count, seconds) = match self.sequences {
             _ if self.steps.is_some() => (1, u64::MAX),
             Some(count) => (count, self.seconds.unwrap_or(u64::MAX)),
             None => (u64::MAX, self.seconds.unwrap_or(SECONDS)),
         };
-        let least: u64 = self.seconds.map_or(SEQUENCES_MIN, |_| 0);
+        let least = self.seconds.map_or(SEQUENCES_MIN, |_| 0);
         (0..count)
             .take_while(move |index| *index < least || began.elapsed().as_secs() < seconds)
             .map(move |index| Case {
@@ -123,7 +123,7 @@ pub(super) async fn run(
     let accepted = pair.accepted()?;
     let (targets, compared) = pair.prepare(&[]).await?;
     let memory = start_in_memory(memory_settings(pair, &compared)).await?;
-    let in_memory: Target = target(&memory.url())?;
+    let in_memory = target(&memory.url())?;
     let mut brokers = Brokers {
         live: Vec::new(),
         memory: Endpoint::new(pair.broker(&in_memory, "compare").await).await,
@@ -132,11 +132,11 @@ pub(super) async fn run(
         let broker = pair.broker(target, "compare").await;
         brokers.live.push(Endpoint::new(broker).await);
     }
-    let seed: u64 = arguments.seed.unwrap_or(rand::random::<u32>().into());
+    let seed = arguments.seed.unwrap_or(rand::random::<u32>().into());
     let mut report = Report::new(compared, seed);
     say(out, &report.heading())?;
     let search = Search::new(&brokers, accepted, arguments.jobs, pair.timeout_factor);
-    let searched: Result<(), Complaint> = tokio::select! {
+    let searched = tokio::select! {
         searched = compare(arguments, &brokers, &search, &mut report, out) => searched,
         complaint = interrupt(&search.stop, &targets) => Err(complaint),
         never = tick(&search) => match never {},
@@ -173,7 +173,7 @@ async fn compare(
 ) -> Result<(), Complaint> {
     let began = Instant::now();
     report.left_out = left_out::find(arguments, brokers, &report.labels()).await;
-    let said: Result<(), Complaint> = say(out, &report.left_out_lines());
+    let said = say(out, &report.left_out_lines());
     if said.is_ok() {
         let cases = arguments.cases(report.seed, &report.left_out);
         let budget = Budget::of_seconds(arguments.seconds.unwrap_or(u64::MAX));
@@ -199,7 +199,7 @@ fn finish(
     let needs_delivery = findings.kinds.is_empty() && arguments.steps.is_none();
     let is_void = findings.moves == 0 || needs_delivery && findings.deliveries == 0;
     let one_sided = report.one_sided().join(",");
-    let complaint: Option<Complaint> = match &findings.obstacle {
+    let complaint = match &findings.obstacle {
         Some(obstacle) => Some(Complaint::unfit(obstacle)),
         None if search.stop.get() => Some(Complaint::new(1, "the run was interrupted")),
         None if findings.kinds.is_empty() && findings.unexamined > 0 => Some(Complaint::new(
@@ -213,6 +213,7 @@ fn finish(
         None => is_void.then(|| Complaint::new(1, "the run proves nothing: no message came")),
     };
     report.error = complaint.as_ref().map(|complaint| complaint.text.clone());
+    report.is_repetition = arguments.steps.is_some();
     report.add(&arguments.pair, targets, findings);
     // A file that cannot be written does not cost the text.
     let written = arguments.pair.files.write(&report, || report.junit());

@@ -2,14 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::case::Case;
+use super::difference::{Difference, Group};
 use super::features::Features;
 use super::kind::Kind;
-use super::play::{Case, Difference, Group};
 
 #[derive(Debug)]
 pub(crate) struct Finding {
     pub(crate) example: Difference,
-    /// Whether the reduction has come to its end. Otherwise the kind may have needless words.
+    /// False if the time ran out during its reduction. The kind may then have needless words.
     pub(crate) is_reduced: bool,
     pub(crate) sequences: Tally,
 }
@@ -51,10 +52,13 @@ pub(crate) struct Findings {
 }
 
 impl Findings {
-    /// Whether a wider kind has been found, so that a further reduction would add nothing.
-    pub(super) fn explains(&self, difference: &Difference) -> bool {
-        let kind = difference.with_moment();
-        self.kinds.keys().any(|known| known.covers(&kind))
+    /// The features of the short sequences, the fewest first.
+    pub(super) fn familiar(&self) -> Vec<Features> {
+        let reduced = self.kinds.values().filter(|finding| finding.is_reduced);
+        let features = reduced.map(|finding| finding.example.case.features.clone());
+        let mut familiar = Vec::from_iter(BTreeSet::from_iter(features));
+        familiar.sort_by_key(Features::len);
+        familiar
     }
 
     pub(super) fn examples(&self, group: Group) -> impl Iterator<Item = &Difference> {
@@ -69,7 +73,7 @@ impl Findings {
             .examples(alike.first()?.group())
             .flat_map(|example| example.case.features.clone())
             .collect();
-        let index: usize = (0..alike.len()).min_by_key(|&index| {
+        let index = (0..alike.len()).min_by_key(|&index| {
             let Difference { case, moves, .. } = &alike[index];
             (case.features.intersection(&known).count(), moves.len())
         })?;
@@ -79,16 +83,18 @@ impl Findings {
     /// Counts the difference if its kind is accepted or known.
     pub(super) fn absorb(&mut self, difference: &Difference) -> bool {
         let narrowest = difference.narrowest_kind();
-        let known = self.kinds.iter_mut().filter_map(|(kind, finding)| {
-            let is_alike = finding.example.symptom.covers(&difference.symptom);
-            is_alike.then_some((kind, &mut finding.sequences))
-        });
+        let accepted = self.accepted.iter_mut();
+        let accepted =
+            accepted.filter_map(|(kind, tally)| kind.covers(&narrowest).then_some(tally));
+        let known = self.kinds.values_mut();
+        let known = known.filter(|finding| finding.example.stands_for(difference));
 
-        let mut all = self.accepted.iter_mut().chain(known);
-        let found = all.find(|(kind, _)| kind.covers(&narrowest));
-        let count =
-            |(_, tally): (_, &mut Tally)| tally.seeds_of_this_round.insert(difference.case.seed);
-        found.map(count).is_some()
+        let tally = accepted
+            .chain(known.map(|finding| &mut finding.sequences))
+            .next();
+        tally
+            .map(|tally| tally.seeds_of_this_round.insert(difference.case.seed))
+            .is_some()
     }
 
     /// The new kind takes the place of the narrower ones.
@@ -100,7 +106,7 @@ impl Findings {
         let (kind, mut sequences) = (example.kind(), Tally::default());
         sequences.seeds_of_this_round.insert(example.case.seed);
         self.kinds.retain(|_, known| {
-            let is_narrower = kind.covers(&known.example.with_moment());
+            let is_narrower = example.stands_for(&known.example);
             if is_narrower {
                 sequences.merge(&known.sequences);
             }

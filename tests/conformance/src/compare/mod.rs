@@ -1,11 +1,15 @@
 //! Plays generated sequences on two brokers, and reduces those that differ.
 //!
-//! From the bottom: `generator` makes a `sequence`, and `features` thins it out. A `player` plays
-//! it on one broker, with several of `client`. `play` keeps the players in step and compares what
-//! they have `seen`. `search` does that for many seeds, and its `findings` are sorted by `kind`.
+//! From the bottom: `generator` makes a `sequence`, and `features` thins it out to a `case`. A
+//! `player` plays that on one broker, with several of `client`. `play` keeps the players in step,
+//! and notes each `difference` in what they have `seen`. `search` does that for many seeds, shortens
+//! the cases by `cuts`, and sorts its `findings` by `kind`.
 
+mod case;
 mod client;
+mod cuts;
 pub(crate) mod describe;
+mod difference;
 pub(crate) mod features;
 mod findings;
 mod generator;
@@ -18,8 +22,9 @@ mod sequence;
 mod socket;
 mod working;
 
+pub(crate) use case::Case;
 pub(crate) use client::Endpoint;
 pub(crate) use findings::Findings;
 pub(crate) use kind::{Class, Kind};
-pub(crate) use play::{Brokers, Case};
+pub(crate) use play::Brokers;
 pub(crate) use search::{Budget, Search};

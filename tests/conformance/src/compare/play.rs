@@ -5,19 +5,20 @@
 //! and shows what to wait for.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use amqp_codec::Method;
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
+use super::case::Case;
 use super::client::Endpoint;
-use super::features::{self, Features, QueueTypes};
-use super::generator::generate;
+use super::difference::Difference;
 use super::kind::{Class, Kind};
 use super::player::{Move, Player};
 use super::seen::{Role, Seen, Symptom};
-use super::sequence::{Action, Names, QueueType, Sequence, Step, Trial};
+use super::sequence::{Action, Names, Sequence, Step, Trial};
 
 /// How many moves a step may take. A broker could cancel the watcher again and again.
 const MOVES_MAX: usize = 10;
@@ -28,38 +29,6 @@ const UNGUIDED_PAUSE: Duration = Duration::from_millis(20);
 /// A broker can invent headers without end.
 const DIFFERENCES_MAX: usize = 100;
 
-/// A sequence, or a part of it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Case {
-    pub(crate) seed: u64,
-    /// The numbers of its steps. `None` stands for all.
-    pub(crate) steps: Option<Vec<usize>>,
-    pub(crate) features: Features,
-    pub(crate) queue_types: QueueTypes,
-}
-
-impl Case {
-    /// The steps and features that both have.
-    pub(super) fn common(mut self, other: &Self) -> Self {
-        self.features
-            .retain(|feature| other.features.contains(feature));
-        if let (Some(ours), Some(theirs)) = (&mut self.steps, &other.steps) {
-            ours.retain(|step| theirs.contains(step));
-        }
-        self
-    }
-
-    /// The sequence, and the features that it uses.
-    pub(super) fn sequence(&self, names: &Names) -> (Sequence, Features) {
-        let mut sequence: Sequence = generate(self.seed, names);
-        if let Some(numbers) = &self.steps {
-            sequence.steps.retain(|step| numbers.contains(&step.number));
-        }
-        let used: Features = features::keep(&self.features, self.queue_types, &mut sequence);
-        (sequence, used)
-    }
-}
-
 /// How long to wait for a broker whose queues work in the background.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Pace {
@@ -69,59 +38,9 @@ pub(super) struct Pace {
     pub(super) pause: Duration,
 }
 
-#[derive(Debug, Clone)]
-pub(crate) struct Difference {
-    /// What is known of its kind without a reduction.
-    pub(super) symptom: Kind,
-    /// The type of the queue whose messages differ, if that is the symptom.
-    pub(super) place: Option<QueueType>,
-    /// Whether the symptom says too little, so that the features of the case complete the kind.
-    pub(super) needs_features: bool,
-    /// How and when it has shown, as one word. It completes a kind that has no other word.
-    moment: String,
-    /// The steps that were played, and the features that they use.
-    pub(crate) case: Case,
-    /// Groups of steps that are probably not needed.
-    pub(super) doubtful: Vec<Vec<usize>>,
-    /// The moves in words. The last one differs.
-    pub(crate) moves: Vec<String>,
-    pub(crate) answers: [String; 2],
-}
-
-/// Differences that may well have one cause.
-pub(super) type Group = (Kind, Option<QueueType>);
-
-impl Difference {
-    pub(super) fn group(&self) -> Group {
-        (self.symptom.clone(), self.place)
-    }
-
-    /// It is never a bare class, which would hide or accept every difference of that class.
-    pub(crate) fn kind(&self) -> Kind {
-        let features = self.case.features.iter().copied();
-        let kind = self
-            .symptom
-            .clone()
-            .with(features.filter(|_| self.needs_features));
-        match kind.is_bare() {
-            true => kind.with([self.moment.as_str()]),
-            false => kind,
-        }
-    }
-
-    pub(super) fn with_moment(&self) -> Kind {
-        self.kind().with([self.moment.as_str()])
-    }
-
-    /// The narrowest kind that it may be of.
-    pub(super) fn narrowest_kind(&self) -> Kind {
-        self.with_moment().with(self.case.features.iter().copied())
-    }
-}
-
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
-    /// The first of each symptom.
+    /// The first of each symptom, and of each trial.
     pub(super) differences: Vec<Difference>,
     pub(super) moves: u64,
     pub(super) deliveries: u64,
@@ -174,6 +93,10 @@ struct Game<'a> {
     /// The numbers of the steps that were played, and their moves. Each trial begins them anew.
     numbers: Vec<usize>,
     moves: Vec<String>,
+    /// Those of the numbers whose steps have only been prepared.
+    unfinished: Vec<usize>,
+    /// The symptoms so far, each with the subject of its trial.
+    shown: BTreeSet<(Kind, Option<&'static str>)>,
     outcome: Outcome,
 }
 
@@ -194,10 +117,10 @@ pub(super) async fn play(
     time: Duration,
     stop: &Cell<bool>,
 ) -> Outcome {
-    let names: Names = names_on(&brokers.memory);
+    let names = names_on(&brokers.memory);
     let (sequence, features) = case.sequence(&names);
     let player = |endpoint| {
-        let names: Names = names_on(endpoint);
+        let names = names_on(endpoint);
         Player::new(endpoint, names.clone(), case.sequence(&names).0)
     };
     let mut game = Game {
@@ -209,6 +132,8 @@ pub(super) async fn play(
         is_guided: true,
         numbers: Vec::new(),
         moves: Vec::new(),
+        unfinished: Vec::new(),
+        shown: BTreeSet::new(),
         outcome: Outcome::default(),
     };
 
@@ -237,7 +162,7 @@ fn names_on(endpoint: &Endpoint<'_>) -> Names {
 
 impl<'a> Game<'a> {
     fn players(&mut self) -> impl Iterator<Item = &mut Player<'a>> {
-        let guide: Option<&mut Player<'a>> = self.is_guided.then_some(&mut self.memory);
+        let guide = self.is_guided.then_some(&mut self.memory);
         self.live.iter_mut().chain(guide)
     }
 
@@ -264,20 +189,28 @@ impl<'a> Game<'a> {
     }
 
     async fn step(&mut self, index: usize, step: &Step) -> Then {
+        self.players().for_each(Player::begin_step);
         for _ in 0..MOVES_MAX {
             let moves = self.players().map(|player| player.next_move(index));
             let Some(moves) = moves.collect::<Option<Vec<Move>>>() else {
                 break;
             };
+
             if self.numbers.last() != Some(&step.number) {
                 self.numbers.push(step.number);
+                self.unfinished.push(step.number);
             }
-            let verb: String = moves[0].verb();
+            if self.live[0].has_finished_step() {
+                self.unfinished.retain(|number| *number != step.number);
+            }
+            let verb = moves[0].verb();
             self.moves.push(self.live[0].describe(&moves[0]));
+
             let turns = self.players().zip(moves);
             join_all(turns.map(|(player, next)| player.make(next))).await;
             self.wait().await;
-            let then: Then = self.judge(&verb, step.trial).await;
+
+            let then = self.judge(&verb, step.trial).await;
             self.players().for_each(Player::end_move);
             if then != Then::NextStep {
                 return then;
@@ -288,10 +221,10 @@ impl<'a> Game<'a> {
 
     /// Waits until the effects of a move are over.
     async fn wait(&mut self) {
-        let (live, mut pace): (&mut [Player<'_>], Pace) = (&mut self.live, self.pace);
+        let (live, mut pace) = (&mut self.live, self.pace);
         if self.is_guided {
             self.memory.look_until_quiet().await;
-            let expected: &Seen = &self.memory.seen;
+            let expected = &self.memory.seen;
             let is_behind = |player: &Player<'_>| {
                 !player.seen.agrees(expected) && player.seen.may_become(expected)
             };
@@ -300,6 +233,7 @@ impl<'a> Game<'a> {
                 return;
             }
         }
+
         // A report is to show all that the move does.
         pace.pause = pace.pause.max(UNGUIDED_PAUSE);
         let differ = |live: &[Player<'_>]| live.len() == 2 && !live[0].seen.agrees(&live[1].seen);
@@ -308,16 +242,18 @@ impl<'a> Game<'a> {
 
     async fn judge(&mut self, verb: &str, trial: Option<Trial>) -> Then {
         let [one, other] = self.views();
-        let (symptoms, words): (Vec<Symptom>, String) = (one.symptoms(other), one.outcome());
+        let (symptoms, words) = (one.symptoms(other), one.outcome());
         let has_diverged = one.divergence(other).is_some();
         let is_refused = one.has(Role::Refusal) || one.has(Role::InternalError);
-        let deliveries: usize = one.texts(&[Role::Message]).len();
+        let deliveries = one.texts(&[Role::Message]).len();
         let had_outage = one.has(Role::Outage) || other.has(Role::Outage);
+
         self.outcome.obstacle = one.obstacle.clone().or(other.obstacle.clone());
         self.outcome.is_cut_short |= had_outage || self.outcome.obstacle.is_some();
         if self.outcome.obstacle.is_some() {
             return Then::End;
         }
+
         self.outcome.moves += 1;
         self.outcome.deliveries += deliveries as u64;
         for symptom in symptoms {
@@ -326,12 +262,14 @@ impl<'a> Game<'a> {
         if let Some(last) = self.moves.last_mut().filter(|_| !words.is_empty()) {
             *last += &format!(" -> {words}");
         }
+
         let is_astray = self.is_guided && self.live[0].seen.divergence(&self.memory.seen).is_some();
         if self.views()[0].counts != self.views()[1].counts {
             // The numbers of consumers would differ after each further move, at the cost of a wait.
             self.players()
                 .for_each(|player| player.counts_consumers = false);
         }
+
         match trial {
             _ if had_outage => Then::End,
             Some(_) if has_diverged || is_astray => {
@@ -349,8 +287,8 @@ impl<'a> Game<'a> {
     }
 
     fn add(&mut self, symptom: Symptom, verb: &str, trial: Option<Trial>) {
-        let (class, name): (Class, &str) = (symptom.class, &symptom.name);
-        let (word, needs_features): (&str, bool) = match class {
+        let (class, name) = (symptom.class, symptom.name.as_str());
+        let (word, needs_features) = match class {
             Class::Header => match header_group(name) {
                 Some(group) => (group, false),
                 None => ("published", true),
@@ -360,40 +298,61 @@ impl<'a> Game<'a> {
             Class::Count if name == "message-count" => (verb, true),
             _ => (name, true),
         };
-        let trial: Option<Trial> = trial.filter(|_| needs_features || class == Class::ReplyCode);
-        let kind: Kind = Kind::new(class).with([word, trial.map_or("", |trial| trial.subject)]);
-        let place: Option<QueueType> = self.live[0].place_of_difference(self.views()[1]);
+        let kind = Kind::new(class).with([word]);
+
+        // Each trial can have an example, and the steps outside of trials have one together.
+        let trial = trial.filter(|_| needs_features || class == Class::ReplyCode);
+        let key = (kind.clone(), trial.map(|trial| trial.subject));
+        if self.shown.len() == DIFFERENCES_MAX || !self.shown.insert(key) {
+            return;
+        }
+
+        let mut case = self.case.clone();
+        case.steps = Some(self.numbers.clone());
+        let sequence;
+        (sequence, case.features) = case.sequence(&self.names);
+        let edge = match trial {
+            Some(trial) => trial
+                .is_sent_in(&self.moves)
+                .then(|| trial.subject.to_owned()),
+            None if verb == "queue.declare" && needs_features => {
+                sequence.steps.last().and_then(Step::changed_argument)
+            }
+            None => None,
+        };
+
+        let place = self.live[0].place_of_difference(self.views()[1]);
         let [one, other] = self.views().map(|seen| seen.texts(&[Role::Message]));
         let moment = match class {
             Class::Messages if one == other => format!("ready-after-{verb}"),
             _ => format!("after-{verb}"),
         };
-        let known: &mut Vec<Difference> = &mut self.outcome.differences;
-        if known.len() < DIFFERENCES_MAX && known.iter().all(|known| known.symptom != kind) {
-            let mut case: Case = self.case.clone();
-            case.steps = Some(self.numbers.clone());
-            let (sequence, features): (Sequence, Features) = case.sequence(&self.names);
-            case.features = features;
-            known.push(Difference {
-                symptom: kind,
-                place: place.filter(|_| matches!(class, Class::Messages | Class::Order)),
-                needs_features,
-                moment,
-                case,
-                doubtful: doubtful(&sequence, &symptom.answers.join(" ")),
-                moves: self.moves.clone(),
-                answers: symptom.answers,
-            });
-        }
+        let doubtful = doubtful(&sequence, &symptom.answers.join(" "));
+        let mut features = case.features_without(sequence, &self.unfinished);
+        features.retain(|_| needs_features);
+
+        let subject = trial.map(|trial| trial.subject);
+        self.outcome.differences.push(Difference {
+            symptom: kind,
+            place: place.filter(|_| matches!(class, Class::Messages | Class::Order)),
+            edge,
+            features,
+            moment,
+            other_words: case.features.iter().copied().chain(subject).collect(),
+            case,
+            doubtful,
+            moves: self.moves.clone(),
+            answers: symptom.answers,
+        });
     }
 }
 
 /// The steps for each queue, and the publishes whose messages are not in the answers.
 fn doubtful(sequence: &Sequence, answers: &str) -> Vec<Vec<usize>> {
-    let mut groups: Vec<Vec<usize>> = vec![Vec::new(); sequence.queues.len()];
-    let mut publishes: Vec<usize> = Vec::new();
+    let mut groups = vec![Vec::new(); sequence.queues.len()];
+    let mut publishes = Vec::new();
     for step in sequence.steps.iter().rev().skip(1) {
-        let body: String = format!("m{}", step.number);
+        let body = format!("m{}", step.number);
         let is_named = answers.split([' ', ',', ';']).any(|word| word == body);
         match (&step.action, groups.get_mut(step.queue)) {
             (Action::Send(Method::ExchangeDeclare(_)) | Action::Settle { .. }, _) | (_, None) => {}
@@ -411,7 +370,7 @@ fn doubtful(sequence: &Sequence, answers: &str) -> Vec<Vec<usize>> {
 fn header_group(name: &str) -> Option<&str> {
     let is_published =
         ["h", "i"].contains(&name) || name.starts_with("own-") || name.starts_with("x-own");
-    let group: Option<&str> = ["x-first-death", "x-last-death"]
+    let group = ["x-first-death", "x-last-death"]
         .into_iter()
         .find(|group| name.starts_with(group));
     (!is_published).then_some(group.unwrap_or(name))
@@ -426,6 +385,7 @@ async fn look_while(
     if !pace.pause.is_zero() {
         sleep(pace.pause).await;
     }
+
     let (began, mut wait) = (Instant::now(), Duration::from_millis(1));
     for looks in 1.. {
         // The time is taken before the look, so that a slow look does not use up the patience.

@@ -16,8 +16,33 @@ use super::seen::{Counts, Role, Seen};
 use super::sequence::{
     Action, Message, Mode, Name, Names, QueueType, Sequence, Settlement, Step, method, short,
 };
-use super::working::{Channel, Held};
+use super::working::Held;
 use crate::record::Leftover;
+
+/// How far a step is. A move that only avoids a race, or makes the watcher read, changes nothing.
+///
+/// ```text
+///            declares its queue
+///   Begun ------------------------> Declared --+
+///     |  |   gets a message to settle          | makes its own move
+///     |  +------------------------> Fetched ---+--------------------> Finished
+///     +----------------------------------------+
+/// ```
+///
+/// A preparation is made once. If it has not helped, the step ends without its own move.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Begun,
+    Declared,
+    Fetched,
+    Finished,
+}
+
+/// A move that the step wants, and the stage to which it leads.
+struct Advance {
+    by: Move,
+    to: Stage,
+}
 
 /// What one client sends, before the player looks at the effects.
 pub(super) struct Move {
@@ -68,11 +93,7 @@ pub(super) struct Player<'a> {
     actor: usize,
     /// The queues that have been declared, and not found missing since.
     declared: BTreeMap<usize, queue::Declare<'static>>,
-    /// The first step that is not over.
-    next: usize,
-    /// The last steps that have declared their queue, and that have got a message to settle.
-    has_declared: Option<usize>,
-    has_fetched: Option<usize>,
+    stage: Stage,
     watcher_has_limit: bool,
     /// By client, the sort of work in its open transaction.
     in_transaction: BTreeMap<usize, String>,
@@ -86,12 +107,13 @@ pub(super) struct Player<'a> {
 impl<'a> Player<'a> {
     pub(super) fn new(endpoint: &'a Endpoint<'a>, names: Names, sequence: Sequence) -> Self {
         let client = |(index, mode): (usize, &Mode)| {
-            let name: String = match index + 1 == sequence.clients.len() {
+            let name = match index + 1 == sequence.clients.len() {
                 true => "watcher".to_owned(),
                 false => char::from(b'A' + index as u8).to_string(),
             };
             Client::new(name, endpoint, names.clone(), *mode)
         };
+
         Self {
             clients: sequence.clients.iter().enumerate().map(client).collect(),
             seen: Seen::default(),
@@ -101,9 +123,7 @@ impl<'a> Player<'a> {
             sequence,
             actor: 0,
             declared: BTreeMap::new(),
-            next: 0,
-            has_declared: None,
-            has_fetched: None,
+            stage: Stage::Begun,
             watcher_has_limit: false,
             in_transaction: BTreeMap::new(),
             readers: BTreeSet::new(),
@@ -112,43 +132,70 @@ impl<'a> Player<'a> {
         }
     }
 
+    pub(super) fn begin_step(&mut self) {
+        self.stage = Stage::Begun;
+    }
+
+    pub(super) fn has_finished_step(&self) -> bool {
+        self.stage == Stage::Finished
+    }
+
     /// The next move of this step. A step can take several, if something must be done first.
     pub(super) fn next_move(&mut self, index: usize) -> Option<Move> {
         if let Some(watch) = self.watch() {
             return Some(watch);
-        } else if index < self.next {
-            return None;
         }
-        let step: Step = self.sequence.steps[index].clone();
-        let (wanted, is_last): (Move, bool) = self.resolve(&step)?;
-        if self.would_race(&wanted) {
+
+        let Advance { by, to } = self.advance(&self.sequence.steps[index])?;
+        if self.would_race(&by) {
             return None;
-        } else if let Some(first) = self.must_precede(&wanted) {
+        } else if let Some(first) = self.must_precede(&by) {
             return Some(first);
         }
-        match wanted.method {
-            _ if is_last => self.next = index + 1,
-            Method::QueueDeclare(_) => self.has_declared = Some(step.number),
-            _ => self.has_fetched = Some(step.number),
-        }
-        Some(wanted)
+        self.stage = to;
+        Some(by)
+    }
+
+    fn advance(&self, step: &Step) -> Option<Advance> {
+        let (by, to) = match (self.stage, self.declaration(step)) {
+            (Stage::Finished, _) | (Stage::Declared | Stage::Fetched, Some(_)) => return None,
+            (Stage::Begun, Some(declaration)) => (declaration, Stage::Declared),
+            (stage, None) => match (self.own_move(step), &step.action) {
+                (Some(own), _) => (own, Stage::Finished),
+                (None, &Action::Settle { pick, .. }) if stage != Stage::Fetched => {
+                    (self.fetch(pick)?, Stage::Fetched)
+                }
+                (None, _) => return None,
+            },
+        };
+        Some(Advance { by, to })
+    }
+
+    /// The declaration of the queue that the step needs, if that is missing.
+    fn declaration(&self, step: &Step) -> Option<Move> {
+        let declare = step.needs.as_ref()?;
+        let queue = self.sequence.queue_named(&declare.queue)?;
+        let home = self.sequence.queues[queue].home;
+        (!self.declared.contains_key(&queue)).then(|| Move::new(home, declare.clone()))
     }
 
     /// What the watcher must send to read every stream. Only a delivery shows that a stream has
     /// stored a message.
     fn watch(&mut self) -> Option<Move> {
-        let watcher: usize = self.clients.len() - 1;
-        let channel: Option<&Channel> = self.clients[watcher].channel.as_ref();
+        let watcher = self.clients.len() - 1;
+        let channel = self.clients[watcher].channel.as_ref();
         let (index, declare) = self.declared.iter().find(|(index, declare)| {
             let is_watched =
                 channel.is_some_and(|channel| channel.consumers.contains_key(&format!("w{index}")));
             QueueType::of(declare) == QueueType::Stream && !is_watched
         })?;
+
         if !std::mem::replace(&mut self.watcher_has_limit, true) {
-            let prefetch_count: u16 = 1000;
+            let prefetch_count = 1000;
             return Some(Move::new(watcher, method!(basic::Qos { prefetch_count })));
         }
-        let consume: Method<'static> = method!(basic::Consume {
+
+        let consume = method!(basic::Consume {
             queue: declare.queue.clone(),
             consumer_tag: short(&format!("w{index}")),
             arguments: table! { "x-stream-offset" => "first" },
@@ -157,27 +204,21 @@ impl<'a> Player<'a> {
         channel.map(|_| Move::new(watcher, consume))
     }
 
-    /// Fits a step to what the clients have. Also returns whether the step is over with this move.
-    fn resolve(&self, step: &Step) -> Option<(Move, bool)> {
-        if let Some(declare) = &step.needs
-            && let Some(queue) = self.sequence.queue_named(&declare.queue)
-            && !self.declared.contains_key(&queue)
-        {
-            let first = Move::new(self.sequence.queues[queue].home, declare.clone());
-            return (self.has_declared != Some(step.number)).then_some((first, false));
-        }
-        let workers: usize = self.clients.len() - 1;
+    /// Fits a step to what the clients have. `None` if they lack the message or the consumer.
+    fn own_move(&self, step: &Step) -> Option<Move> {
+        let workers = self.clients.len() - 1;
         let mut channels = (0..workers)
             .map(|offset| (step.client + offset) % workers)
             .filter_map(|client| Some((client, self.clients[client].channel.as_ref()?)));
-        let last: Move = match &step.action {
+
+        Some(match &step.action {
             Action::Send(method) => Move::new(step.client, method.clone()),
             Action::Publish(message) => Move::publish(step.client, (**message).clone()),
             Action::Republish { queue } => {
-                let last: &Held = channels.find_map(|(_, channel)| {
+                let last = channels.find_map(|(_, channel)| {
                     channel.received.values().max_by_key(|held| held.place())
                 })?;
-                let mut message: Message = last.message.clone();
+                let mut message = last.message.clone();
                 message.publish.routing_key = queue.clone();
                 Move::publish(step.client, message)
             }
@@ -188,28 +229,25 @@ impl<'a> Player<'a> {
                 Move::cancel(client, short(tags.nth(pick % tags.len())?))
             }
             &Action::Settle { pick, how } => {
-                match channels.find(|(_, channel)| !channel.held().is_empty()) {
-                    Some((client, channel)) => settle(client, &channel.held(), pick, how),
-                    None if self.has_fetched == Some(step.number) => return None,
-                    None => return Some((self.fetch(pick)?, false)),
-                }
+                let (client, channel) = channels.find(|(_, channel)| !channel.held().is_empty())?;
+                settle(client, &channel.held(), pick, how)
             }
-        };
-        Some((last, true))
+        })
     }
 
     /// Gets a message to settle, from a queue that has one.
     fn fetch(&self, pick: usize) -> Option<Move> {
         let is_filled = |(_, declare): &(&usize, &queue::Declare<'static>)| {
-            let counts: Option<&Counts> = self.seen.counts.get(&self.label(declare));
+            let counts = self.seen.counts.get(&self.label(declare));
             let allows_get = QueueType::of(declare) == QueueType::Classic
                 || declare.arguments.get_bool("x-single-active-consumer") != Some(true);
             allows_get && counts.is_some_and(|counts| counts.ready > Some(0))
         };
         let filled: Vec<(&usize, &queue::Declare<'static>)> =
             self.declared.iter().filter(is_filled).collect();
+
         let (&queue, declare) = *filled.get(pick % filled.len().max(1))?;
-        let get: Method<'static> = method!(basic::Get {
+        let get = method!(basic::Get {
             queue: declare.queue.clone()
         });
         Some(Move::new(self.sequence.queues[queue].home, get))
@@ -222,7 +260,7 @@ impl<'a> Player<'a> {
     /// The type of a queue of which the other view shows something else.
     pub(super) fn place_of_difference(&self, other: &Seen) -> Option<QueueType> {
         let types = self.declared.values().filter_map(|declare| {
-            let queue: String = self.label(declare);
+            let queue = self.label(declare);
             (self.seen.at(&queue) != other.at(&queue)).then(|| QueueType::of(declare))
         });
         types.max()
@@ -230,13 +268,13 @@ impl<'a> Player<'a> {
 
     /// The move in words. The first on a channel says how that was set up.
     pub(super) fn describe(&self, next: &Move) -> String {
-        let client: &Client<'_> = &self.clients[next.client];
-        let mode: &str = match self.sequence.clients[next.client] {
+        let client = &self.clients[next.client];
+        let mode = match self.sequence.clients[next.client] {
             Mode::Confirms if client.channel.is_none() => "confirm.select, then ",
             Mode::Transactions if client.channel.is_none() => "tx.select, then ",
             _ => "",
         };
-        let what: String = match &next.message {
+        let what = match &next.message {
             Some(message) => describe::publish(message),
             None => describe::method(&next.method),
         };
@@ -265,8 +303,9 @@ impl<'a> Player<'a> {
             }
             _ => {}
         }
+
         self.note_work(&next);
-        let client: &mut Client<'_> = &mut self.clients[next.client];
+        let client = &mut self.clients[next.client];
         match &next.message {
             Some(message) => client.publish(message, &mut self.seen).await,
             None => client.send(next.method, &mut self.seen).await,
@@ -276,9 +315,10 @@ impl<'a> Player<'a> {
     /// Asks the client that acted, then the queues, then all who may have got something from them.
     pub(super) async fn look(&mut self) {
         self.clients[self.actor].catch_up(&mut self.seen).await;
+
         self.seen.counts.clear();
         for (&index, declare) in &self.declared {
-            let home: &mut Client<'_> = &mut self.clients[self.sequence.queues[index].home];
+            let home = &mut self.clients[self.sequence.queues[index].home];
             if let Some(ok) = home.probe(declare.queue.clone(), &mut self.seen).await {
                 let counts = Counts {
                     ready: (QueueType::of(declare) != QueueType::Stream)
@@ -303,7 +343,7 @@ impl<'a> Player<'a> {
     pub(super) async fn look_until_quiet(&mut self) {
         self.look().await;
         loop {
-            let before: usize = self.seen.texts(&[]).len();
+            let before = self.seen.texts(&[]).len();
             self.catch_up().await;
             if self.seen.texts(&[]).len() == before {
                 return;
@@ -352,22 +392,24 @@ fn settle(client: usize, held: &[&Held], pick: usize, how: Settlement) -> Move {
         how,
         Settlement::Ack { multiple: true } | Settlement::Nack { multiple: true, .. }
     );
-    let picked: &Held = held[pick % held.len()];
+    let picked = held[pick % held.len()];
     let together = || held.iter().filter(|other| other.step == picked.step);
     // Deliveries that came together in several lanes have no fixed order, so `multiple` covers all.
-    let delivery_tag: u64 = match multiple && together().any(|other| other.lane != picked.lane) {
+    let delivery_tag = match multiple && together().any(|other| other.lane != picked.lane) {
         true => together()
             .map(|other| other.tag)
             .max()
             .unwrap_or(picked.tag),
         false => picked.tag,
     };
+
     let covered: Vec<String> = held
         .iter()
         .filter(|other| other.tag == delivery_tag || multiple && other.tag < delivery_tag)
         .map(|held| describe::body(&held.message.body))
         .collect();
-    let method: Method<'static> = match how {
+
+    let method = match how {
         Settlement::Ack { .. } => method!(basic::Ack {
             delivery_tag,
             multiple

@@ -10,12 +10,15 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::timeout;
 
-use super::features;
+use super::case::Case;
+use super::cuts::Cut;
+use super::difference::{Difference, Group};
 use super::findings::{Findings, Tally};
 use super::kind::Kind;
-use super::play::{Brokers, Case, Difference, Group, Outcome, Pace, play};
+use super::play::{Brokers, Outcome, Pace, play};
 
 const FAST: Pace = pace(300, 0);
 const SLOW: Pace = pace(1000, 10);
@@ -25,6 +28,12 @@ const ROUND: usize = 500;
 /// How long a sequence may go on beyond its [`Budget`]. Only a broker that drips needs this limit.
 const OVERTIME: Duration = Duration::from_secs(30);
 
+/// How many smaller cases a reduction tries side by side.
+const BATCH: usize = 6;
+/// A case of so many steps is cheap to reduce, and does not wait for the more harmful ones.
+const SHORT: usize = 8;
+/// For each so many jobs, one longer case is reduced at a time. If all were, none would finish.
+const JOBS_FOR_A_REDUCTION: usize = 8;
 /// Differences beyond so many kinds are only counted.
 const KINDS_MAX: usize = 200;
 
@@ -62,10 +71,15 @@ struct Examination {
     budget: Budget,
     /// Set when a repetition could not run after that time, since each further one might wait too.
     is_abandoned: Cell<bool>,
+    /// The groups get these in their order, the most harmful first.
+    turns: Semaphore,
 }
 
 /// A repetition could not run to its last step, so it shows nothing.
 struct Inconclusive;
+
+/// A reduction has not come to its end, because its time is over or the run has been stopped.
+struct OutOfTime;
 
 pub(crate) struct Search<'a> {
     /// Once this is set, each sequence ends after its present step, and cleans up.
@@ -111,6 +125,7 @@ impl<'a> Search<'a> {
             let examination = Examination {
                 budget: Budget::of_seconds(reduce_seconds),
                 is_abandoned: Cell::new(false),
+                turns: Semaphore::new(self.jobs.div_ceil(JOBS_FOR_A_REDUCTION)),
             };
             let examine = |alike| self.examine_all(alike, &examination);
             join_all(groups.into_values().map(examine)).await;
@@ -220,107 +235,140 @@ impl<'a> Search<'a> {
         // Without a reduction, a second example of a group would only be noise.
         let has_example = || self.findings.borrow().examples(first.group()).count() > 0;
         let is_noise = || !self.has_time(examination) && has_example();
-        if self.findings.borrow_mut().absorb(&first) {
-            return Ok(());
-        } else if self.stop.get() || self.findings.borrow().kinds.len() >= KINDS_MAX || is_noise() {
-            return Err(Inconclusive);
-        }
 
-        if let Some(whole) = self.repeat(&first, SLOW, examination).await? {
-            let (reduced, is_reduced) = self.reduce(whole, examination).await;
-            if !is_reduced && self.findings.borrow_mut().absorb(&reduced) {
+        // A slow answer can mislead a reduction. The next one then begins anew, at a slower pace.
+        for pace in [FAST, SLOW, SLOWEST] {
+            let turn = self.wait_for_turn(&first, examination).await;
+            if self.findings.borrow_mut().absorb(&first) {
                 return Ok(());
-            } else if !is_reduced && is_noise() {
+            } else if self.stop.get()
+                || self.findings.borrow().kinds.len() >= KINDS_MAX
+                || is_noise()
+            {
                 return Err(Inconclusive);
             }
 
-            // A slow answer can have misled the reduction.
-            for (candidate, is_reduced) in [(&reduced, is_reduced), (&first, false)] {
-                if let Some(example) = self.repeat(candidate, SLOWEST, examination).await? {
-                    let is_reduced = is_reduced && example.symptom == candidate.symptom;
-                    self.findings.borrow_mut().add(example, is_reduced);
-                    return Ok(());
-                }
+            let Some(mut best) = self.repeat(&first, SLOW, examination).await? else {
+                self.findings.borrow_mut().by_timing += 1;
+                return Ok(());
+            };
+            let reduction = self.reduce(&mut best, pace, examination).await;
+            drop(turn);
+            if self.findings.borrow_mut().absorb(&best) {
+                return Ok(());
+            } else if reduction.is_err() && is_noise() {
+                return Err(Inconclusive);
             }
-        }
-        self.findings.borrow_mut().by_timing += 1;
-        Ok(())
-    }
 
-    /// Leaves out features and steps, first in groups and then one by one, as long as the symptom
-    /// remains. Also returns whether it has come to the end of that.
-    async fn reduce(&self, mut best: Difference, examination: &Examination) -> (Difference, bool) {
-        use Cut::{Doubtful, Features, Steps};
-        let groups = [Doubtful, Features(9), Features(3), Steps(3)];
-        let singles = [Features(1), Steps(1)].into_iter().cycle();
-        let mut passes_in_vain: usize = 0;
-        for cut in groups.into_iter().chain(singles) {
-            let before: Case = best.case.clone();
-            for fewer in cut.cases(&best) {
-                let case: Case = fewer.common(&best.case);
-                let _slot = self.slots.acquire().await;
-                if !self.has_time(examination) || self.findings.borrow().explains(&best) {
-                    return (best, false);
-                } else if case != best.case {
-                    let outcome = self.attempt(&case, FAST, examination.budget).await;
-                    best = outcome.difference(&best.symptom).cloned().unwrap_or(best);
-                }
-            }
-            let is_in_vain = matches!(cut, Features(1) | Steps(1)) && best.case == before;
-            passes_in_vain = if is_in_vain { passes_in_vain + 1 } else { 0 };
-            if passes_in_vain == 2 {
+            let example = self.repeat(&best, SLOWEST, examination).await?;
+            if let Some(example) = example.filter(|example| example.symptom == best.symptom) {
+                self.findings.borrow_mut().add(example, reduction.is_ok());
+                return Ok(());
+            } else if reduction.is_err() {
                 break;
             }
         }
-        (best, true)
+
+        // No shorter case has shown again.
+        let example = self.repeat(&first, SLOWEST, examination).await?;
+        let mut findings = self.findings.borrow_mut();
+        match example {
+            Some(example) => findings.add(example, self.has_time(examination)),
+            None => findings.by_timing += 1,
+        }
+        Ok(())
     }
-}
 
-/// What to leave out, and how many at once.
-#[derive(Clone, Copy)]
-enum Cut {
-    Doubtful,
-    Features(usize),
-    Steps(usize),
-}
+    /// Nobody waits beyond the time for reductions.
+    async fn wait_for_turn<'e>(
+        &self,
+        difference: &Difference,
+        examination: &'e Examination,
+    ) -> Option<SemaphorePermit<'e>> {
+        if difference.moves.len() <= SHORT {
+            return None;
+        }
+        let turn = timeout(examination.budget.left(), examination.turns.acquire());
+        turn.await.ok()?.ok()
+    }
 
-impl Cut {
-    fn cases(self, difference: &Difference) -> Vec<Case> {
-        let case: &Case = &difference.case;
-        let without_steps = |group: &[usize]| {
-            let mut fewer: Case = case.clone();
-            fewer
-                .steps
-                .get_or_insert_default()
-                .retain(|step| !group.contains(step));
-            fewer
-        };
-        let without_features = |group: &[&str]| {
-            let mut fewer: Case = case.clone();
-            fewer.features.retain(|feature| !group.contains(feature));
-            fewer
-        };
-        match self {
-            Self::Doubtful => difference
-                .doubtful
-                .iter()
-                .map(|group| without_steps(group))
-                .collect(),
-            Self::Features(size) => {
-                let used = features::all().filter(|feature| case.features.contains(feature));
-                used.collect::<Vec<&str>>()
-                    .rchunks(size)
-                    .map(without_features)
-                    .collect()
+    /// Leaves out features and steps, first in groups and then one by one, as long as the symptom
+    /// remains. It ends early if the case comes to be of a known kind.
+    async fn reduce(
+        &self,
+        best: &mut Difference,
+        pace: Pace,
+        examination: &Examination,
+    ) -> Result<(), OutOfTime> {
+        for cut in Cut::COARSE {
+            self.cut(cut, best, pace, examination).await?;
+        }
+        loop {
+            let before = best.case.clone();
+            for cut in Cut::FINE {
+                self.cut(cut, best, pace, examination).await?;
             }
-            Self::Steps(size) => {
-                // The last step is the one that differs.
-                let steps: &[usize] = case.steps.as_deref().unwrap_or_default();
-                steps[..steps.len().saturating_sub(1)]
-                    .rchunks(size)
-                    .map(without_steps)
-                    .collect()
+            if best.case == before {
+                return Ok(());
             }
         }
+    }
+
+    async fn cut(
+        &self,
+        cut: Cut,
+        best: &mut Difference,
+        pace: Pace,
+        examination: &Examination,
+    ) -> Result<(), OutOfTime> {
+        let mut familiar = self.findings.borrow().familiar();
+        familiar.truncate(BATCH);
+        for batch in cut.cases(best, &familiar).chunks(BATCH) {
+            if self.findings.borrow_mut().absorb(best) {
+                break;
+            }
+
+            let cases = batch.iter().map(|case| case.clone().common(&best.case));
+            let cases = cases.filter(|case| *case != best.case);
+            let shown = join_all(cases.map(|case| self.shows(case, best, pace, examination))).await;
+            let is_cut_short = shown.iter().any(Result::is_err);
+            let mut shown = Vec::from_iter(shown.into_iter().flatten().flatten());
+
+            // Cuts that work one by one usually work together.
+            if shown.len() > 1 && !is_cut_short {
+                let common = |case: Case, other: &Difference| case.common(&other.case);
+                let case = shown.iter().fold(best.case.clone(), common);
+                shown.extend(
+                    self.shows(case, best, pace, examination)
+                        .await
+                        .ok()
+                        .flatten(),
+                );
+            }
+            let size = |shown: &Difference| shown.moves.len() + shown.case.features.len();
+            if let Some(smallest) = shown.into_iter().min_by_key(size) {
+                *best = smallest;
+            }
+            if is_cut_short {
+                return Err(OutOfTime);
+            }
+        }
+        Ok(())
+    }
+
+    /// The difference of this case that has the same symptom.
+    async fn shows(
+        &self,
+        case: Case,
+        like: &Difference,
+        pace: Pace,
+        examination: &Examination,
+    ) -> Result<Option<Difference>, OutOfTime> {
+        let _slot = self.slots.acquire().await;
+        if !self.has_time(examination) {
+            return Err(OutOfTime);
+        }
+        let outcome = self.attempt(&case, pace, examination.budget).await;
+        Ok(outcome.difference(&like.symptom).cloned())
     }
 }

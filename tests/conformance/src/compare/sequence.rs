@@ -85,6 +85,20 @@ pub(super) struct Step {
     pub(super) trial: Option<Trial>,
 }
 
+impl Step {
+    /// The argument to which it gives a new value, if it declares its queue a second time.
+    pub(super) fn changed_argument(&self) -> Option<String> {
+        let (Action::Send(Method::QueueDeclare(second)), Some(first)) = (&self.action, &self.needs)
+        else {
+            return None;
+        };
+        let mut arguments = second.arguments.iter();
+        let changed =
+            arguments.find(|(key, value)| first.arguments.get(key).as_ref() != Some(value));
+        changed.map(|(key, _)| key.to_string())
+    }
+}
+
 /// A few steps that try one edge value, with names of their own. A trial ends at a refusal or a
 /// difference, and the sequence goes on with the next trial.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,6 +106,14 @@ pub(super) struct Trial {
     pub(super) number: usize,
     /// The argument or field that has the value.
     pub(super) subject: &'static str,
+}
+
+impl Trial {
+    /// Whether these moves, in words, have its value. A name or a type cannot be left out.
+    pub(super) fn is_sent_in(self, moves: &[String]) -> bool {
+        ["name", "long-name", "exchange-type"].contains(&self.subject)
+            || moves.iter().any(|text| text.contains(self.subject))
+    }
 }
 
 /// `pick` chooses among what the clients have when the step is played. If they have nothing, a
@@ -162,13 +184,13 @@ impl Names {
 
     /// Takes these names out of a text, and the random part of a name that the broker has made.
     pub(super) fn hide(&self, text: &str) -> String {
-        let text: String = text
+        let text = text
             .replace(&self.prefix, "")
             .replace(&format!("vhost '{}'", self.vhost), "vhost 'VHOST'")
             .replace(&format!("'{}'", self.user), "'USER'");
         let is_random = |char: char| char.is_ascii_alphanumeric() || "-_".contains(char);
         let mut parts = text.split("amq.gen-");
-        let first: String = parts.next().unwrap_or_default().to_owned();
+        let first = parts.next().unwrap_or_default().to_owned();
         parts.fold(first, |text, part| {
             text + "amq.gen" + part.trim_start_matches(is_random)
         })

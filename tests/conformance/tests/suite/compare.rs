@@ -14,7 +14,7 @@ use tokio::process::Command;
 use crate::fuzz::{recorded, refusing};
 use crate::program::{program, send};
 
-async fn compare(line: &str) -> (i32, String) {
+pub(crate) async fn compare(line: &str) -> (i32, String) {
     let words = shlex::split(line).expect("a command line");
     let words = words.iter().map(String::as_str);
     program(&["compare"].into_iter().chain(words).collect::<Vec<_>>()).await

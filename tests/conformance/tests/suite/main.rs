@@ -2,6 +2,7 @@
 
 mod blame;
 mod brokers;
+mod causes;
 mod clients;
 mod compare;
 mod documents;

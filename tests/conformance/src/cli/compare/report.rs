@@ -1,5 +1,7 @@
 //! The results of a comparison, as text, JSON and JUnit's XML.
 
+use comfy_table::Table;
+use comfy_table::presets::NOTHING;
 use serde::Serialize;
 
 use super::super::PASSWORD;
@@ -15,6 +17,9 @@ use crate::target::Target;
 
 /// A line of text is cut here. JSON has all of it.
 const WIDTH: usize = 700;
+const CELL_WIDTH: usize = 64;
+/// What the options of a case begin with, in its command.
+const SEED: &str = " --seed=";
 
 /// What `--json` writes.
 #[derive(Debug, Default, Serialize)]
@@ -26,7 +31,7 @@ pub(super) struct Report {
     steps: u64,
     deliveries: u64,
     pub(super) left_out: Vec<LeftOut>,
-    /// The most harmful first.
+    /// In the order of their sections, and within each the most harmful first.
     pub(super) differences: Vec<Difference>,
     accepted: Vec<Accepted>,
     by_timing: u64,
@@ -34,6 +39,9 @@ pub(super) struct Report {
     under_way: Vec<UnderWay>,
     /// Why the run is not complete.
     pub(super) error: Option<String>,
+    /// The user has asked for particular steps, and gets to see them whatever their section.
+    #[serde(skip)]
+    pub(super) is_repetition: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -45,7 +53,23 @@ pub(super) struct Difference {
     /// To the last step, in the order of the brokers.
     answers: [String; 2],
     is_reduced: bool,
+    section: Section,
     repeat: String,
+    /// The step that a row of the table shows.
+    #[serde(skip)]
+    decisive_step: String,
+}
+
+/// How much room a difference gets in the text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+enum Section {
+    /// All its steps.
+    ValidInput,
+    /// A row of a table.
+    EdgeValueOrWording,
+    /// Its name with the answers, and its command.
+    Unreduced,
 }
 
 #[derive(Debug, Serialize)]
@@ -75,17 +99,27 @@ impl Report {
             let (kind, sequences) = (kind.to_string(), tally.count());
             self.accepted.push(Accepted { kind, sequences });
         }
+
         for (kind, finding) in findings.kinds {
+            let section = match finding.example.is_minor() {
+                true => Section::EdgeValueOrWording,
+                false if finding.is_reduced => Section::ValidInput,
+                false => Section::Unreduced,
+            };
             self.differences.push(Difference {
                 kind: kind.to_string(),
                 summary: kind.class.summary(),
                 sequences: finding.sequences.count(),
                 repeat: repeat(pair, targets, &finding.example.case),
+                decisive_step: finding.example.decisive_move().to_owned(),
+                section,
                 steps: finding.example.moves,
                 answers: finding.example.answers,
                 is_reduced: finding.is_reduced,
             });
         }
+        self.differences
+            .sort_by_key(|difference| difference.section);
     }
 
     /// The names of the brokers, told apart if they are the same.
@@ -101,7 +135,7 @@ impl Report {
 
     pub(super) fn heading(&self) -> String {
         let brokers = self.brokers.iter().map(Compared::to_string);
-        let brokers: String = brokers.collect::<Vec<String>>().join(" with ");
+        let brokers = brokers.collect::<Vec<String>>().join(" with ");
         escape::line(&format!("comparing {brokers}, from seed {}", self.seed)) + "\n"
     }
 
@@ -130,7 +164,7 @@ impl Report {
     }
 
     fn page(&self, difference: &Difference) -> String {
-        let mut lines: Vec<String> = vec![format!("{}: {}", difference.kind, difference.summary)];
+        let mut lines = vec![format!("{}: {}", difference.kind, difference.summary)];
         let steps = difference.steps.iter().zip(1..);
         lines.extend(steps.map(|(step, number): (_, usize)| format!("{number:4}. {step}")));
         for (label, answer) in self.labels().iter().zip(&difference.answers) {
@@ -143,34 +177,86 @@ impl Report {
         format!("{text}  repeat: {}\n", escape::line(&difference.repeat))
     }
 
+    /// One row for each of these differences, with the options that show it in full.
+    fn table(&self, differences: &[&Difference]) -> String {
+        let Some((command, _)) = differences
+            .first()
+            .and_then(|first| first.repeat.rsplit_once(SEED))
+        else {
+            return String::new();
+        };
+
+        let mut table = Table::new();
+        table.load_style(NOTHING);
+        let [one, other] = [0, 1].map(|index| escape::line(&self.labels()[index]));
+        table.set_header(["kind", "step", &one, &other, "OPTIONS"]);
+        for difference in differences {
+            let (_, options) = difference.repeat.rsplit_once(SEED).unwrap_or_default();
+            let [one, other] = from_first_difference(&difference.answers, CELL_WIDTH);
+            let step = cut(&difference.decisive_step, 2 * CELL_WIDTH);
+            table.add_row([
+                difference.kind.clone(),
+                step,
+                one,
+                other,
+                format!("{}{options}", SEED.trim_start()),
+            ]);
+        }
+
+        let (rows, command) = (table.trim_fmt(), escape::line(command));
+        format!(
+            "\nEdge values, and the wording of refusals:\n{rows}\n  repeat: {command} OPTIONS\n"
+        )
+    }
+
     /// The examples come first, so that the summary stays on the screen.
     pub(super) fn text(&self, targets: &[Target]) -> String {
-        let mut text = String::new();
+        let (mut text, mut rows) = (String::new(), Vec::new());
         for difference in &self.differences {
-            text += &format!("\n{}", self.page(difference));
-        }
-        text += &under_way::text(&self.under_way);
-        let has_commands = !text.is_empty();
-        for (target, variable) in targets.iter().zip([PASSWORD, WITH_PASSWORD]) {
-            if has_commands && !target.has_default_password() {
-                let target: String = escape::line(&target.to_string());
-                text += &format!("These commands take the password of {target} from {variable}.\n");
+            match difference.section {
+                Section::EdgeValueOrWording if !self.is_repetition => rows.push(difference),
+                Section::Unreduced if !self.is_repetition => {}
+                _ => text += &format!("\n{}", self.page(difference)),
             }
         }
+        text += &self.table(&rows);
+        text += &under_way::text(&self.under_way);
+
+        let has_commands = !text.is_empty() || !self.differences.is_empty();
+        for (target, variable) in targets.iter().zip([PASSWORD, WITH_PASSWORD]) {
+            if has_commands && !target.has_default_password() {
+                let target = escape::line(&target.to_string());
+                text += &format!(
+                    "The commands of this report take the password of {target} from {variable}.\n"
+                );
+            }
+        }
+
         text += &format!("\n{}{}\n", self.one_sided_lines(), self.sum());
-        // These lines can be copied into a file for --accept.
+        text + &self.names() + &self.remarks()
+    }
+
+    /// These lines can be copied into a file for --accept.
+    fn names(&self) -> String {
+        let mut text = String::new();
         for difference in &self.differences {
             let (kind, sequences) = (&difference.kind, difference.sequences);
-            let remark: &str = if difference.is_reduced {
-                ""
-            } else {
-                ", not fully reduced"
-            };
-            text += &format!(
-                "  {kind:<60} # in {sequences} of {}{remark}\n",
-                self.sequences
-            );
+            text += &format!("  {kind:<60} # in {sequences} of {}", self.sequences);
+            if !difference.is_reduced {
+                text += ", not fully reduced";
+            }
+            if difference.section == Section::Unreduced && !self.is_repetition {
+                let [one, other] = from_first_difference(&difference.answers, WIDTH / 5);
+                let repeat = escape::line(&difference.repeat);
+                text += &format!(": {one} | {other}\n    # repeat: {repeat}");
+            }
+            text += "\n";
         }
+        text
+    }
+
+    fn remarks(&self) -> String {
+        let mut text = String::new();
         for Accepted { kind, sequences } in &self.accepted {
             text += &match sequences {
                 0 => format!("accepted, but not seen: {kind}\n"),
@@ -198,7 +284,7 @@ impl Report {
     }
 
     fn sum(&self) -> String {
-        let found: String = match self.differences.len() {
+        let found = match self.differences.len() {
             0 if self.error.is_some() => "the comparison is incomplete".to_owned(),
             0 if self.accepted.iter().any(|accepted| accepted.sequences > 0) => {
                 "only accepted differences".to_owned()
@@ -211,7 +297,7 @@ impl Report {
             kinds => format!("{kinds} kinds of differences"),
         };
 
-        let plural: &str = if self.sequences == 1 { "" } else { "s" };
+        let plural = if self.sequences == 1 { "" } else { "s" };
         format!(
             "{} sequence{plural} with {} steps and {} deliveries in {:.1} s: {found}",
             self.sequences, self.steps, self.deliveries, self.seconds
@@ -234,10 +320,20 @@ impl Report {
     }
 }
 
+/// Both texts, from the first word in which they differ.
+fn from_first_difference([one, other]: &[String; 2], width: usize) -> [String; 2] {
+    let pairs = one.split_inclusive(' ').zip(other.split_inclusive(' '));
+    let start = pairs
+        .take_while(|(one, other)| one == other)
+        .map(|(word, _)| word.len())
+        .sum();
+    [one, other].map(|text| cut(&text[start..], width))
+}
+
 fn repeat(pair: &Pair, targets: &[Target], case: &Case) -> String {
     let quote = |url: String| shlex::try_quote(&url).unwrap_or_default().into_owned();
     let urls = targets.iter().map(Target::url).map(quote);
-    let mut words: Vec<String> = vec![urls.collect::<Vec<String>>().join(" --with ")];
+    let mut words = vec![urls.collect::<Vec<String>>().join(" --with ")];
     if pair.with.is_none() {
         words.push(format!("--like={}", pair.like));
     }

@@ -44,8 +44,8 @@ fn declarations(step: &Step) -> impl Iterator<Item = &queue::Declare<'static>> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::super::case::Case;
     use super::super::super::features::{self, QueueTypes};
-    use super::super::super::play::Case;
     use super::super::super::sequence::Names;
     use super::super::dice::Dice;
     use super::*;

@@ -3,7 +3,6 @@
 use amqp_codec::{Method, basic};
 
 use super::super::sequence::{Mode, method};
-use super::super::working::Channel;
 use super::{Move, Player};
 
 impl Player<'_> {
@@ -26,9 +25,9 @@ impl Player<'_> {
             .channel
             .as_ref()
             .is_some_and(|channel| channel.shares_limit);
-        let queue: Option<usize> = self.sequence.queue_named(&consume.queue);
+        let queue = self.sequence.queue_named(&consume.queue);
         let is_target = queue.is_some_and(|queue| self.sequence.queues[queue].source.is_some());
-        let label: String = self.names.hide(&consume.queue.to_string_lossy());
+        let label = self.names.hide(&consume.queue.to_string_lossy());
         let channels = self.clients.iter().flat_map(|client| &client.channel);
         let mut rivals =
             channels.filter(|channel| channel.consumers.values().any(|read| *read == label));
@@ -65,11 +64,11 @@ impl Player<'_> {
 
     /// A move that must come before this one.
     pub(super) fn must_precede(&self, next: &Move) -> Option<Move> {
-        let channel: Option<&Channel> = self.clients[next.client].channel.as_ref();
+        let channel = self.clients[next.client].channel.as_ref();
         match &next.method {
             // RabbitMQ would take a settlement for the old queue as one for the new queue.
             Method::QueueDeclare(declare) => {
-                let queue: usize = self.sequence.queue_named(&declare.queue)?;
+                let queue = self.sequence.queue_named(&declare.queue)?;
                 let (holder, _) = self.holders().find(|&(_, read)| read == queue)?;
                 (!self.declared.contains_key(&queue))
                     .then(|| Move::new(holder, method!(channel::Close {})))

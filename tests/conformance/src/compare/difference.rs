@@ -1,0 +1,86 @@
+//! One difference between the brokers, and the name that it gets.
+
+use super::case::Case;
+use super::features::Features;
+use super::kind::{Class, Kind};
+use super::sequence::QueueType;
+
+#[derive(Debug, Clone)]
+pub(crate) struct Difference {
+    /// What is known of its kind without a reduction.
+    pub(super) symptom: Kind,
+    /// The type of the queue whose messages differ, if that is the symptom.
+    pub(super) place: Option<QueueType>,
+    /// The argument or field in which the moves try an edge value.
+    pub(super) edge: Option<String>,
+    /// The features that its moves use, if the symptom says too little without them.
+    pub(super) features: Features,
+    /// How and when it has shown, as one word. It completes a kind that has no other word.
+    pub(super) moment: String,
+    /// Words that are not in its name, but may be in a line that accepts it.
+    pub(super) other_words: Features,
+    /// The steps that were played, and the features that it takes to play them again.
+    pub(crate) case: Case,
+    /// Groups of steps that are probably not needed.
+    pub(super) doubtful: Vec<Vec<usize>>,
+    /// The moves in words. The last one differs.
+    pub(crate) moves: Vec<String>,
+    pub(crate) answers: [String; 2],
+}
+
+/// Differences that may well have one cause. The most harmful come first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Group {
+    symptom: Kind,
+    place: Option<QueueType>,
+    edge: Option<String>,
+}
+
+impl Difference {
+    pub(super) fn group(&self) -> Group {
+        Group {
+            symptom: self.symptom.clone(),
+            place: self.place,
+            edge: self.edge.clone(),
+        }
+    }
+
+    /// It is never a bare class, which would hide or accept every difference of that class.
+    pub(super) fn kind(&self) -> Kind {
+        let words = self.features.iter().copied().chain(self.edge.as_deref());
+        let kind = self.symptom.clone().with(words);
+        match kind.is_bare() {
+            true => kind.with([self.moment.as_str()]),
+            false => kind,
+        }
+    }
+
+    /// The narrowest kind that it may be of.
+    pub(super) fn narrowest_kind(&self) -> Kind {
+        let words = self.other_words.iter().copied();
+        self.kind().with(words).with([self.moment.as_str()])
+    }
+
+    /// Whether the other one is an example of this one's kind. An edge value explains only itself.
+    pub(super) fn stands_for(&self, other: &Self) -> bool {
+        self.symptom.covers(&other.symptom)
+            && (self.edge.is_none() || self.edge == other.edge)
+            && self.kind().covers(&other.narrowest_kind())
+    }
+
+    /// Whether it is only about an edge value or the wording of a refusal. A loss never is.
+    pub(crate) fn is_minor(&self) -> bool {
+        match self.symptom.class {
+            Class::Messages => false,
+            Class::ReplyCode | Class::ReplyText => true,
+            _ => self.edge.is_some(),
+        }
+    }
+
+    /// The move that has the edge value, or else the last one.
+    pub(crate) fn decisive_move(&self) -> &str {
+        let has_edge = |text: &&String| self.edge.as_ref().is_some_and(|edge| text.contains(edge));
+        let decisive = self.moves.iter().rfind(has_edge).or(self.moves.last());
+        decisive.map_or("", String::as_str)
+    }
+}
