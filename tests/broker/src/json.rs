@@ -91,10 +91,17 @@ from_json! {
     Array<'static>, "an array", |value| Some(value.as_array()?.clone().into_owned());
     Table<'static>, "an object", |value| match value {
         Value::Table(table) => Some(table),
-        // Erlang and PHP write an empty object as an empty array.
-        Value::Array(array) if array.is_empty() => Some(Table::EMPTY),
+        // RabbitMQ 3.13 can write an object as a list of pairs, and PHP an empty one as `[]`.
+        Value::Array(pairs) => pairs.iter().map(|pair| entry(pair.as_array()?)).collect(),
         _ => None,
     };
+}
+
+fn entry(pair: &Array<'_>) -> Option<(ShortStr<'static>, Value<'static>)> {
+    let [key, value] = Vec::from_iter(pair.iter().map(Value::into_owned))
+        .try_into()
+        .ok()?;
+    Some((FromJson::from_json(key)?, value))
 }
 
 /// Templates write 1000000 as `1e+06`, and some languages as `1000000.0`.

@@ -69,10 +69,7 @@ enum Command {
     /// Tells what an upgrade from the broker at URL to another one changes for applications and
     /// their queues (docs/checking-an-upgrade.md).
     ///
-    /// Exit status: 0 if there is no change, or only accepted ones; 1 if there is another, if a
-    /// scenario came to no result, or if the run was interrupted; 2 for wrong arguments and files; 3
-    /// if there is no broker, or it refuses the login, has an alarm, reaches a limit, went away or
-    /// stopped serving.
+    /// Exit status: 0 if there is no change, or only accepted ones; otherwise as for `compare`.
     UpgradeCheck(Box<upgrade::UpgradeArguments>),
     /// Plays the same random sequences on two brokers, and reports each kind of difference
     /// (docs/comparing-brokers.md).

@@ -65,8 +65,7 @@ impl Pair {
             let names = lines.map(|line| line.split('#').next().unwrap_or_default().trim());
             for (number, name) in (1..).zip(names).filter(|(_, name)| !name.is_empty()) {
                 // The line is not quoted: a wrong file may have secrets.
-                let complain =
-                    |error| Complaint::file(path, format_args!("line {number}: {error}"));
+                let complain = |error| Complaint::file(path, format!("line {number}: {error}"));
                 accepted.push(name.parse().map_err(complain)?);
             }
         }
@@ -82,8 +81,8 @@ impl Pair {
         if let Some(url) = &self.with {
             targets.push(target_with(url, WITH_PASSWORD)?);
         }
-        self.files
-            .ensure_distinct(&[&self.accept, inputs].concat())?;
+        let inputs = [&self.accept, inputs].concat();
+        self.files.ensure_distinct(&inputs)?;
         self.files.prepare()?;
 
         let mut compared = Vec::new();
@@ -108,7 +107,6 @@ impl Pair {
 }
 
 pub(super) async fn start_in_memory(builder: Builder) -> Result<amqp_broker::Broker, Complaint> {
-    builder.start().await.map_err(|error| {
-        Complaint::unfit(format_args!("the broker in memory cannot start: {error}"))
-    })
+    let complain = |error| Complaint::unfit(format!("the broker in memory cannot start: {error}"));
+    builder.start().await.map_err(complain)
 }

@@ -38,8 +38,7 @@ pub(super) struct UpgradeArguments {
 impl UpgradeArguments {
     fn inventory(&self) -> Result<Inventory, Complaint> {
         let Some(path) = &self.definitions else {
-            let export = Export::read(COMMON_QUEUES).expect("the built-in file is well-formed");
-            return Ok(export.into());
+            return Ok(Export::read(COMMON_QUEUES).expect("it is valid").into());
         };
         let json = input::read(path, Builder::DEFINITIONS_MAX as u64 >> 20);
         let json = json.map_err(|error| Complaint::file(path, error))?;
@@ -89,7 +88,7 @@ pub(super) async fn run(
 
     let complaint = complaint(&run);
     report.error = complaint.as_ref().map(|complaint| complaint.text.clone());
-    report.add(changes, &run, accepted);
+    report.add(changes, &run, &accepted);
     // A file that cannot be written does not cost the text.
     let seconds = began.elapsed().as_secs_f64();
     let written = pair.files.write(&report, || report.junit(seconds));

@@ -8,14 +8,14 @@ mod publishing;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use amqp_codec::{MethodId, ShortStr, basic};
+use amqp_codec::{Method, MethodId, ShortStr, Table, basic, queue, table};
 use futures_util::FutureExt as _;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::inventory::Trial;
-use super::outcome::{Fact, Outcome};
-use super::shape::Shape;
-use super::step::{Step, WAIT};
+use super::shape::{DEAD_LETTERS, DELIVERY_LIMIT, Setting, Shape, parse};
+use super::step::{Fact, Form, Outcome, REPLY_TO, SHORT_TTL, Step, WAIT, Way};
+use crate::compare::describe::{self, Details};
 use crate::connection::Connection;
 use crate::event::{Content, SILENCE};
 use crate::failure::{Failure, TIMEOUT};
@@ -125,12 +125,12 @@ impl Application {
             (A_MESSAGE, SILENCE) => Fact::Missing,
             (_, answer) => Fact::Refused(format!("{method} gets {answer}")),
         };
-        let text = reply_text(&failure).replace(&self.prefix, "");
         self.outcome.facts.push(fact);
+        let text = reply_text(&failure).replace(&self.prefix, "");
         self.outcome.reply_text = text.replace(r#"\""#, "\"");
 
         if limit::is_named_in(&text) {
-            return Some(format!("{text}; a lower --jobs needs less"));
+            return Some(format!("{text}; try a lower --jobs"));
         } else if let Some(reason) = self.connection.as_ref().and_then(Connection::alarm) {
             return Some(format!("it has an alarm ({reason})"));
         } else if failure.may_be_the_end() {

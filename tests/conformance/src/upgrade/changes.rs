@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 
 use super::inventory::Trial;
-use super::outcome::{Fact, Outcome};
-use crate::compare::describe::Details;
-use crate::compare::{Class, Kind};
+use super::step::{Fact, Outcome};
+use crate::compare::Class::{Answer, InternalError, Messages, ReplyCode};
+use crate::compare::Kind;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Change {
@@ -48,7 +48,9 @@ pub(super) fn find(trial: &Trial<'_>, [old, new]: &[Outcome; 2]) -> Vec<Change> 
             (Fact::Inspected(before), Fact::Inspected(now)) => {
                 let keys = BTreeSet::from_iter(before.keys().chain(now.keys()));
                 for key @ (class, name) in keys {
-                    let texts = [before, now].map(|details| describe(details, key));
+                    let show = |value| format!("{name} = {value}");
+                    let texts =
+                        [before, now].map(|all| all.get(key).map_or(format!("no {name}"), show));
                     // x-first-death-queue and the like are made from x-death.
                     let name = name.find("-death").map_or(&**name, |_| "x-death");
                     if texts[0] != texts[1] {
@@ -57,12 +59,12 @@ pub(super) fn find(trial: &Trial<'_>, [old, new]: &[Outcome; 2]) -> Vec<Change> 
                 }
                 continue;
             }
-            (_, Fact::Missing) => (Class::Messages, "missing", "A message no longer arrives"),
+            (_, Fact::Missing) => (Messages, "missing", "A message no longer arrives"),
             (Fact::Refused(_), Fact::Refused(_)) => {
-                (Class::ReplyCode, cause, "{when} is refused differently")
+                (ReplyCode, cause, "{when} is refused differently")
             }
-            (_, Fact::Refused(_)) => (Class::Answer, cause, "{when} is now refused"),
-            (Fact::Refused(_) | Fact::Missing, _) => (Class::ReplyCode, cause, "{when} now works"),
+            (_, Fact::Refused(_)) => (Answer, cause, "{when} is now refused"),
+            (Fact::Refused(_) | Fact::Missing, _) => (ReplyCode, cause, "{when} now works"),
             _ => (topic.class, cause, topic.title),
         };
         let title = title.replace("{when}", when).replace("{now}", &texts[1]);
@@ -72,15 +74,10 @@ pub(super) fn find(trial: &Trial<'_>, [old, new]: &[Outcome; 2]) -> Vec<Change> 
     found
 }
 
-fn describe(details: &Details, key @ (_, name): &(Class, String)) -> String {
-    let value = details.get(key);
-    value.map_or(format!("no {name}"), |value| format!("{name} = {value}"))
-}
-
 /// The changes come in the order of the table, each with one case. Losses and refusals go first.
 pub(super) fn fold(mut found: Vec<Change>) -> Vec<Change> {
     found.sort_by_key(|change| match change.kind.class {
-        Class::Answer => Class::InternalError,
+        Answer => InternalError,
         class => class,
     });
 
@@ -88,7 +85,7 @@ pub(super) fn fold(mut found: Vec<Change>) -> Vec<Change> {
     for mut change in found {
         // One cause, such as refused transactions, can have the same effect under many topics.
         let Case { before, now, .. } = &change.cases[0];
-        let is_refusal = change.kind.class == Class::Answer;
+        let is_refusal = change.kind.class == Answer;
         let is_alike = |case: &Case| case.now == *now && (is_refusal || case.before == *before);
         let shares_cause = |known: &&mut Change| {
             known.kind.words == change.kind.words || known.cases.iter().any(is_alike)

@@ -135,7 +135,8 @@ mod tests {
             ("quorum", json!({"x-overflow": "drop-head"}), json!({"overflow": "reject-publish"}), json!({}), "x-overflow=reject-publish", ""),
             ("quorum", json!({"x-delivery-limit": -7}), json!({}), json!({}), "x-delivery-limit=-1", ""),
             ("quorum", json!({"x-delivery-limit": -1}), json!({"delivery-limit": 9}), json!({"delivery-limit": -1}), "x-delivery-limit=5", ""),
-            ("classic", json!({}), json!({"message-ttl": 1}), json!({"max-length": 1}), "x-max-length=10 x-message-ttl=3600000", ""),
+            // As RabbitMQ 3.13 exports an operator policy.
+            ("classic", json!({}), json!({"message-ttl": 1}), json!([["max-length", 1]]), "x-max-length=10 x-message-ttl=3600000", ""),
             // Such a policy does not apply to a classic queue at all.
             ("classic", json!({}), json!({"delivery-limit": 1, "max-length": 1}), json!({}), "", ""),
             ("classic", json!({}), json!({"consumer-timeout": 1, "ha-mode": "all"}), json!({}), "", "the policy key consumer-timeout, the policy key ha-mode"),

@@ -7,7 +7,6 @@
 mod application;
 mod changes;
 mod inventory;
-mod outcome;
 mod run;
 mod scenarios;
 mod shape;

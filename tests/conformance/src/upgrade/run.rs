@@ -8,15 +8,15 @@ use futures_util::{StreamExt as _, future, stream};
 use super::application::Application;
 use super::changes::{self, Change};
 use super::inventory::{NotTried, Trial};
-use super::outcome::{Fact, Outcome};
 use super::scenarios::DECLARATION;
 use super::shape::{Shape, TYPE};
+use super::step::{Fact, Outcome};
 use crate::event::SILENCE;
 use crate::fuzz::Broker;
 
 /// For each attempt, how long an application listens for what should not come.
 const QUIET_MILLIS: [u64; 4] = [200, 400, 1000, 2000];
-const HIDDEN: &str = "all other scenarios, because a broker refuses the declaration";
+const HIDDEN: &str = "all other scenarios, because the declaration is refused";
 
 #[derive(Default)]
 pub(crate) struct Run<'a> {
@@ -34,18 +34,14 @@ pub(crate) struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// Calls `advance` at the end of each trial, with whether it has shown a difference.
-    pub(crate) async fn changes(
-        &self,
-        trials: &[Trial<'_>],
-        advance: impl Fn(bool),
-    ) -> Vec<Change> {
+    /// Calls `tell` at the end of each trial, with whether it has shown a difference.
+    pub(crate) async fn changes(&self, trials: &[Trial<'_>], tell: impl Fn(bool)) -> Vec<Change> {
         let is_first = |trial: &Trial<'_>| trial.topic.name == DECLARATION;
         let (first, rest) = trials.split_at(trials.partition_point(is_first));
         let refusals = stream::iter(first).map(|trial| self.refusal(trial));
         let refusals = refusals
             .buffered(self.jobs)
-            .inspect(|refusal| advance(refusal.is_some()));
+            .inspect(|refusal| tell(refusal.is_some()));
         let (refused, mut found): (Vec<_>, Vec<_>) = refusals.flat_map(stream::iter).unzip().await;
 
         let rest = stream::iter(rest).map(async |trial| {
@@ -54,7 +50,7 @@ impl Run<'_> {
                 false => self.settle(trial).await,
             };
             let found = outcomes.map_or(Vec::new(), |both| self.compare(trial, &both));
-            advance(!found.is_empty());
+            tell(!found.is_empty());
             found
         });
         found.extend(rest.buffered(self.jobs).collect::<Vec<_>>().await);

@@ -35,14 +35,10 @@ const COMMIT: Step = Call(|_| method!(tx::Commit {}));
 const ROLLBACK: Step = Call(|_| method!(tx::Rollback {}));
 const QOS_1: Step = Call(|_| method!(basic::Qos { prefetch_count: 1 }));
 const QOS_2: Step = Call(|_| method!(basic::Qos { prefetch_count: 2 }));
-const GLOBAL_QOS_2: Step = Call(|_| method! { basic::Qos { prefetch_count: 2, global: true } });
-const CONSUME_WITHOUT_ACKS: Step =
-    Call(|queue| method! { basic::Consume { queue, consumer_tag: short("A"), no_ack: true } });
 const CONSUME_REPLIES: Step = Call(
     |_| method! { basic::Consume { queue: REPLY_TO, consumer_tag: short("A"), no_ack: true } },
 );
 const CANCEL: Step = Call(|_| method! { basic::Cancel { consumer_tag: short("A") } });
-const PURGE: Step = Call(|queue| method!(queue::Purge { queue }));
 const OFFSET: &str = "x-stream-offset";
 
 #[rustfmt::skip]
@@ -52,14 +48,14 @@ pub(super) static TOPICS: &[Topic] = &[
     ]},
     Topic { class: Messages, name: "consume", title: "Ordinary messages are delivered differently", scenarios: &[
         Scenario { when: "Consuming messages", on: "", steps: &[DECLARE, Publish(1, Bare), Publish(1, Full), CONSUME, Receive, Inspect, Receive, Inspect, Settle(Ack)] },
-        Scenario { when: "Consuming without acks", on: "!stream", steps: &[DECLARE, CONSUME_WITHOUT_ACKS, Publish(3, Plain), Collect] },
+        Scenario { when: "Consuming without acks", on: "!stream", steps: &[DECLARE, Call(|queue| method!(basic::Consume { queue, consumer_tag: short("A"), no_ack: true })), Publish(3, Plain), Collect] },
         Scenario { when: "Getting a message", on: "!stream !x-single-active-consumer", steps: &[DECLARE, Publish(2, Plain), Get, Inspect, Settle(Ack), CONSUME, Collect] },
     ]},
     Topic { class: Messages, name: "delivery-limit", title: "A message that keeps being rejected is now {now}", scenarios: &[
         Scenario { when: "Rejecting a message each time", on: "!stream", steps: &[DECLARE, ONE, CONSUME, KeepFailing(Reject)] },
         Scenario { when: "Losing the channel at each delivery", on: "!stream !auto-delete", steps: &[DECLARE, ONE, CONSUME, KeepFailing(Close)] },
     ]},
-    Topic { class: Messages, name: "repeated-nacks", title: "A message that keeps being nacked is now {now}", scenarios: &[
+    Topic { class: Messages, name: "repeated-nacks", title: "Nacks count differently towards the delivery limit, so a message is now {now}", scenarios: &[
         Scenario { when: "Nacking a message each time", on: "!stream", steps: &[DECLARE, ONE, CONSUME, KeepFailing(Nack)] },
         Scenario { when: "Recovering a message each time", on: "!stream", steps: &[DECLARE, ONE, CONSUME, KeepFailing(Recover)] },
     ]},
@@ -74,6 +70,9 @@ pub(super) static TOPICS: &[Topic] = &[
     ]},
     Topic { class: Messages, name: "length-limit", title: "A queue with a length limit keeps other messages", scenarios: &[
         Scenario { when: "Publishing 13 messages to a queue for 10", on: "x-max-length", steps: &[DECLARE, Publish(13, Plain), CONSUME, Collect, ReadDeadLetters, Inspect] },
+    ]},
+    Topic { class: Messages, name: "requeue", title: "A requeued message takes another place, so a full queue drops another one", scenarios: &[
+        Scenario { when: "Requeueing m1 into a full queue", on: "x-max-length !x-overflow !x-single-active-consumer", steps: &[DECLARE, ONE, Get, Publish(10, Plain), Settle(Reject), CONSUME, Collect] },
     ]},
     Topic { class: Messages, name: "byte-limit", title: "A queue with a limit in bytes keeps other messages", scenarios: &[
         Scenario { when: "Publishing 7 times 2,000 bytes to a queue for 10,000", on: "x-max-length-bytes !stream", steps: &[DECLARE, Publish(7, Bytes(2000)), CONSUME, Collect] },
@@ -91,6 +90,7 @@ pub(super) static TOPICS: &[Topic] = &[
     Topic { class: Messages, name: "routing", title: "Messages are routed differently", scenarios: &[
         Scenario { when: "Routing through a direct exchange", on: ONCE, steps: &[DECLARE, Bind("direct", "a.b"), Publish(3, Keys(&["a.b", "a", "A.B"])), CONSUME, Collect, Inspect] },
         Scenario { when: "Routing through a topic exchange", on: ONCE, steps: &[DECLARE, Bind("topic", "a.*.c.#"), Bind("topic", "#.z"), Publish(5, Keys(&["a.b.c", "a.b.c.d.z", "a.c", "z", ""])), CONSUME, Collect] },
+        Scenario { when: "Binding with three # in one key", on: ONCE, steps: &[DECLARE, Bind("topic", "#.a.#.b.#"), Publish(1, Keys(&["a.b"]))] },
         Scenario { when: "Routing through a headers exchange", on: ONCE, steps: &[DECLARE, Bind("headers", "a"), Publish(2, Keys(&["a", "b"])), CONSUME, Collect] },
         Scenario { when: "Routing by CC and BCC", on: ONCE, steps: &[DECLARE, Bind("direct", "copy"), Publish(1, CopiedBy("CC")), Publish(1, CopiedBy("BCC")), CONSUME, Receive, Inspect, Receive, Inspect] },
     ]},
@@ -108,7 +108,6 @@ pub(super) static TOPICS: &[Topic] = &[
         Scenario { when: "Closing a channel without acks", on: "!stream !auto-delete", steps: &[DECLARE, Publish(2, Plain), CONSUME, Receive, Receive, Settle(Close), Work(2), Inspect] },
         Scenario { when: "Rejecting the first of three messages once", on: "!stream", steps: &[DECLARE, Publish(3, Plain), QOS_1, CONSUME, Receive, Settle(Reject), Work(3)] },
         Scenario { when: "Nacking two of four messages at once", on: "!stream", steps: &[DECLARE, Publish(4, Plain), QOS_2, CONSUME, Receive, Receive, Settle(Nack), Work(4)] },
-        Scenario { when: "Requeueing m1 into a full queue", on: "x-max-length !x-single-active-consumer", steps: &[DECLARE, ONE, Get, Publish(10, Plain), Settle(Reject), CONSUME, Collect] },
     ]},
     Topic { class: Order, name: "priorities", title: "Messages with priorities come in another order", scenarios: &[
         Scenario { when: "Publishing with the priorities 1, none, 3, 5, 9, 7", on: "!stream", steps: &[DECLARE, Publish(6, Priorities(&[1, 0, 3, 5, 9, 7])), CONSUME, Work(6)] },
@@ -120,16 +119,19 @@ pub(super) static TOPICS: &[Topic] = &[
         Scenario { when: "Sharing a queue between two consumers", on: "!stream", steps: &[DECLARE, CONSUME, CONSUME, Publish(4, Plain), Collect] },
         Scenario { when: "Consuming with a prefetch of 2", on: "", steps: &[DECLARE, Publish(6, Plain), QOS_2, CONSUME, CONSUME, Collect] },
     ]},
-    Topic { class: Order, name: "consumer-priority", title: "The priority of a consumer has another effect", scenarios: &[
+    Topic { class: Order, name: "consumer-priority", title: "Messages go to a consumer with another priority", scenarios: &[
         Scenario { when: "Adding consumer B with a higher priority", on: "!stream", steps: &[DECLARE, CONSUME, Consume(&[("x-priority", "5")]), Publish(2, Plain), Collect] },
     ]},
-    Topic { class: Order, name: "global-prefetch", title: "A global prefetch limit has another effect", scenarios: &[
-        Scenario { when: "Adding two consumers under a global prefetch of 2", on: "", steps: &[DECLARE, Publish(6, Plain), GLOBAL_QOS_2, CONSUME, CONSUME, Collect] },
+    Topic { class: Order, name: "global-prefetch", title: "Consumers under a global prefetch limit hold other messages", scenarios: &[
+        Scenario { when: "Adding two consumers under a global prefetch of 2", on: "", steps: &[DECLARE, Publish(6, Plain), Call(|_| method!(basic::Qos { prefetch_count: 2, global: true })), CONSUME, CONSUME, Collect] },
     ]},
     Topic { class: Answer, name: "x-consumer-timeout", title: "A consumer with a timeout gets other messages", scenarios: &[
         Scenario { when: "Consuming with x-consumer-timeout", on: "", steps: &[DECLARE, ONE, Consume(&[("x-consumer-timeout", HOUR)]), Work(1)] },
     ]},
-    Topic { class: Class::Confirms, name: "direct-reply-to", title: "A direct reply has another result", scenarios: &[
+    Topic { class: Answer, name: "passive-declare", title: "", scenarios: &[
+        Scenario { when: "Checking that an exchange exists, without a right on it", on: ONCE, steps: &[Call(|_| method!(exchange::Declare { exchange: short("amq.direct"), passive: true }))] },
+    ]},
+    Topic { class: Class::Confirms, name: "direct-reply-to", title: "A publisher is told something else about a direct reply", scenarios: &[
         Scenario { when: "Sending m2 as a mandatory direct reply", on: ONCE, steps: &[DECLARE, CONSUME_REPLIES, Publish(1, Request), Get, Publish(1, Reply), Receive] },
         Scenario { when: "Sending m2 to a requester that has gone", on: ONCE, steps: &[DECLARE, CONSUME_REPLIES, Publish(1, Request), Get, CANCEL, Publish(1, Reply)] },
     ]},
@@ -144,6 +146,6 @@ pub(super) static TOPICS: &[Topic] = &[
         Scenario { when: "Using a transient queue that is not exclusive", on: ONCE, steps: &[Declare(&[("durable", "false"), ("auto-delete", "true")]), CONSUME, ONE, Work(1), CANCEL, AwaitDeletion] },
     ]},
     Topic { class: Class::Count, name: "purge", title: "A purge removes other messages", scenarios: &[
-        Scenario { when: "Purging beside two consumers", on: "!stream", steps: &[DECLARE, Publish(4, Plain), QOS_1, CONSUME, CONSUME, Collect, PURGE] },
+        Scenario { when: "Purging beside two consumers", on: "!stream", steps: &[DECLARE, Publish(4, Plain), QOS_1, CONSUME, CONSUME, Collect, Call(|queue| method!(queue::Purge { queue }))] },
     ]},
 ];

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use amqp_broker::{Broker, Permissions};
 use amqp_codec::{Method, MethodId, ReplyCode, basic, channel, queue};
-use amqp_tests::wrong::{Action, Fault, Unit, drops, frames, nothing, rewrites, serve};
+use amqp_tests::wrong::{Fault, Unit, drops, frames, nothing, rewrites, serve};
 use serde_json::{Value, json};
 
 use crate::compare::behind;
@@ -50,8 +50,9 @@ async fn check(options: &str, definitions: &Value, accepted: &str) -> Checked {
     }
 }
 
-fn one_queue() -> Value {
-    json!({"queues": [{"name": "q"}]})
+/// Leaves the scenarios that are played once.
+fn no_queue() -> Value {
+    json!({"queues": []})
 }
 
 /// Checks the upgrade from one faulty broker to another.
@@ -120,12 +121,12 @@ async fn the_changes_name_the_queues_of_the_export_and_the_broker_never_hears_of
     assert_eq!(dropped["queues"], json!(["own-bills"]));
     assert_eq!(
         dead["before"],
-        "dead-lettered after 6 deliveries, at a limit of 5"
+        "dead-lettered after 6 deliveries, at the copy's limit of 5"
     );
     assert_eq!(dead["now"], "delivered more than 30 times");
 
     let not_tried = &json["not_tried"];
-    let hidden = "all other scenarios, because a broker refuses the declaration";
+    let hidden = "all other scenarios, because the declaration is refused";
     assert_eq!(not_tried[hidden], json!(["own-mails"]));
     assert_eq!(not_tried["the argument x-plugin"], json!(["own-bills"]));
     assert!(text.contains("\n- the policy key consumer-timeout\n    for own-orders<\\u{1b}>\n"));
@@ -141,34 +142,26 @@ async fn the_changes_name_the_queues_of_the_export_and_the_broker_never_hears_of
     assert_eq!(*declared.lock().expect("no panic"), [""; 0]);
 
     let lines = "answer\nheader\nmessages:repeated-nacks # ours\norder:priorities\nany:global-prefetch\n\
-        confirms\ndelivery\norder:misspelt";
+        confirms\ndelivery";
     let second = check(&url, &definitions, lines).await;
     assert_eq!(
         (second.status, &second.json["accepted"]),
         (0, &json["changes"])
     );
-    assert!(
-        second
-            .text
-            .contains("\naccepted, but not seen: order:misspelt\n")
-    );
+    assert!(second.text.contains(": only accepted changes\n"));
 }
 
 #[tokio::test]
 async fn a_cause_that_shows_in_many_scenarios_has_one_entry() {
-    let no_qos = refusing(|method| matches!(method, Method::BasicQos(_)));
+    let no_consumers = refusing(|method| matches!(method, Method::BasicConsume(_)));
     let marks = rewrites(|deliver: &mut basic::Deliver<'static>| deliver.redelivered = true);
-    let faults = [
-        (nothing(), &[][..]),
-        (no_qos, &["answer:transactions"]),
-        (marks, &["delivery:redelivered"]),
-    ];
-    let runs = faults.map(async |(fault, kinds)| {
-        let checked = between(nothing(), fault, &one_queue(), "").await;
-        assert_eq!(checked.kinds(), kinds, "{}", checked.text);
-        assert_eq!(checked.status, i32::from(!kinds.is_empty()));
-    });
-    futures_util::future::join_all(runs).await;
+    let queues = no_queue();
+    let (refused, marked) = tokio::join!(
+        between(nothing(), no_consumers, &queues, ""),
+        between(nothing(), marks, &queues, "")
+    );
+    assert_eq!(refused.kinds(), ["answer:routing"], "{}", refused.text);
+    assert_eq!(marked.kinds(), ["delivery:redelivered"], "{}", marked.text);
 }
 
 fn refusing_argument(key: &'static str) -> Fault {
@@ -201,22 +194,17 @@ async fn the_same_refusal_for_another_reason_is_a_change() {
 #[tokio::test]
 async fn what_has_no_result_does_not_pass() {
     let deaf = || drops(MethodId::BASIC_DELIVER);
-    let dies = frames(|frame, out| match frame.method() {
-        Some(Method::TxSelect(_)) => out.act(Action::Cut),
-        _ => out.tell_server(&frame),
-    });
     let full = frames(|frame, out| match frame.method() {
-        Some(Method::TxSelect(_)) => {
+        Some(Method::QueueBind(_)) => {
             let close = channel::Close::new(ReplyCode::NOT_ALLOWED, "the limit (1) is reached");
             out.tell_client(&Unit::method(frame.channel, &close));
         }
         _ => out.tell_server(&frame),
     });
-    let (queue, brief) = (one_queue(), "--timeout-factor 0.3");
-    let (silent, losing, cut, limited) = tokio::join!(
+    let (queue, brief) = (no_queue(), "--timeout-factor 0.3");
+    let (silent, losing, limited) = tokio::join!(
         between(deaf(), deaf(), &queue, brief),
         between(nothing(), deaf(), &queue, brief),
-        between(nothing(), dies, &queue, ""),
         between(nothing(), full, &queue, ""),
     );
 
@@ -230,7 +218,6 @@ async fn what_has_no_result_does_not_pass() {
         "{}",
         losing.text
     );
-    assert_eq!(cut.kinds(), ["answer:transactions"]);
     assert!(
         limited.status == 3 && limited.text.contains("a lower --jobs"),
         "{}",

@@ -93,7 +93,10 @@ async fn agrees_with(version: Version) {
         status == ExitCode::SUCCESS,
         "the broker in memory differs from RabbitMQ {version}"
     );
-    let queues = [format!("--definitions={FOLDER}/queues.json")];
+    let queues = [
+        format!("--definitions={FOLDER}/queues.json"),
+        format!("--accept={FOLDER}/upgrade.txt"),
+    ];
     assert!(run("upgrade-check", other, version, &queues).await == ExitCode::SUCCESS);
 
     if let Some(node) = node {

@@ -14,8 +14,8 @@ use crate::upgrade::{Change, Inventory, NotTried, Run};
 const WIDTH: usize = 500;
 const NAMES_MAX: usize = 8;
 const NAME_WIDTH: usize = 56;
-const NEVER_TRIED: &str = "- consumer timeouts, the expiry of queues, restarts, clusters, speed, \
-    plugins and other protocols\n";
+const NEVER_TRIED: &str = "- your exchanges, bindings and permissions; waiting for a consumer to time \
+    out or a queue to expire; restarts, clusters, speed, plugins and other protocols\n";
 
 /// What `--json` writes.
 #[derive(Debug, Default, Serialize)]
@@ -27,7 +27,6 @@ pub(super) struct Report {
     scenarios: usize,
     pub(super) changes: Vec<Change>,
     accepted: Vec<Change>,
-    accepted_but_not_seen: Vec<Kind>,
     not_tried: NotTried,
     /// Why the run is not complete.
     pub(super) error: Option<String>,
@@ -44,12 +43,9 @@ impl Report {
         }
     }
 
-    pub(super) fn add(&mut self, changes: Vec<Change>, run: &Run<'_>, mut accepted: Vec<Kind>) {
+    pub(super) fn add(&mut self, changes: Vec<Change>, run: &Run<'_>, accepted: &[Kind]) {
         let is_accepted = |change: &Change| accepted.iter().any(|kind| kind.covers(&change.kind));
         (self.accepted, self.changes) = changes.into_iter().partition(is_accepted);
-        accepted.retain(|kind| !self.accepted.iter().any(|change| kind.covers(&change.kind)));
-        self.accepted_but_not_seen = accepted;
-
         self.scenarios = run.compared.get();
         self.not_tried.extend(run.not_tried.take());
     }
@@ -61,10 +57,6 @@ impl Report {
     }
 
     pub(super) fn text(&self) -> String {
-        let pages = self
-            .changes
-            .iter()
-            .map(|change| format!("\n{}", page(change)));
         let found = match self.changes.len() {
             0 if self.error.is_some() => "the check is incomplete".to_owned(),
             0 if !self.accepted.is_empty() => "only accepted changes".to_owned(),
@@ -72,7 +64,7 @@ impl Report {
             1 => "1 change".to_owned(),
             changes => format!("{changes} changes"),
         };
-        let mut text = String::from_iter(pages);
+        let mut text = String::from_iter(self.changes.iter().map(page));
         text += &format!("\n{} scenarios compared: {found}\n", self.scenarios);
 
         // These lines can be copied into a file for --accept.
@@ -81,9 +73,6 @@ impl Report {
         }
         for Change { kind, .. } in &self.accepted {
             text += &format!("accepted: {kind}\n");
-        }
-        for kind in &self.accepted_but_not_seen {
-            text += &format!("accepted, but not seen: {kind}\n");
         }
 
         text += "\nNot tried:\n";
@@ -115,7 +104,7 @@ fn line(text: String) -> String {
 }
 
 fn page(change: &Change) -> String {
-    let mut text = line(format!("{} [{}]", change.title, change.kind));
+    let mut text = format!("\n{}", line(format!("{} [{}]", change.title, change.kind)));
     for case in &change.cases {
         text += &line(format!("  {}", case.when.join("; ")));
         text += &line(format!("    before: {}", case.before));

@@ -1,15 +1,10 @@
 //! The connection and its one channel. Deliveries are put aside while an answer is awaited.
 
-use std::time::Duration;
+use amqp_codec::{Frame, connection::TuneOk};
 
-use amqp_codec::{Frame, Method, MethodId, basic, connection::TuneOk};
-
-use super::{Application, CHANNEL, MESSAGES_MAX, Result};
-use crate::connection::Connection;
+use super::*;
 use crate::event::Event;
-use crate::failure::{Failure, NO_CONNECTION};
-use crate::fuzz::Broker;
-use crate::shorthand::method;
+use crate::failure::NO_CONNECTION;
 
 impl Application {
     pub(super) fn connection(&mut self) -> Result<&mut Connection> {
@@ -34,7 +29,7 @@ impl Application {
     pub(super) async fn close(&mut self) {
         if let Some(connection) = self.connection.take() {
             // The connection ends either way.
-            let _ = tokio::time::timeout(connection.patience(), connection.close()).await;
+            let _ = timeout(connection.patience(), connection.close()).await;
         }
     }
 

@@ -1,19 +1,9 @@
 //! The steps that receive and settle messages.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use amqp_codec::{Table, table};
-use tokio::time::{Instant, sleep};
-
-use super::super::shape::{DEAD_LETTERS, DELIVERY_LIMIT, Setting, parse};
-use super::super::step::{SHORT_TTL, Way};
-use super::{A_MESSAGE, Application, MESSAGES_MAX, Name, Result, list};
+use super::*;
 use crate::compare::Class;
-use crate::compare::describe::{self, Details};
-use crate::event::SILENCE;
-use crate::failure::Failure;
-use crate::shorthand::{method, short};
 
 const FAILURES_MAX: u32 = 30;
 const RETRIES: u32 = 3;
@@ -119,7 +109,7 @@ impl Application {
 
     pub(super) async fn keep_failing(&mut self, way: Way) -> Result {
         let limit = self.shape.0.get(DELIVERY_LIMIT);
-        let limit = limit.map_or(String::new(), |limit| format!(", at a limit of {limit}"));
+        let limit = limit.map(|limit| format!(", at the copy's limit of {limit}"));
         for deliveries in 1..=FAILURES_MAX {
             self.receive().await?;
             self.settle(way).await?;
@@ -130,11 +120,10 @@ impl Application {
 
             if !self.has_more().await? {
                 self.dead_letters().await?;
-                let end = match self.held.len() {
-                    0 => "dropped",
-                    _ => "dead-lettered",
-                };
-                return Ok(format!("{end} after {deliveries} deliveries{limit}"));
+                let end = self.held.first().map_or("dropped", |_| "dead-lettered");
+                return Ok(
+                    format!("{end} after {deliveries} deliveries") + &limit.unwrap_or_default()
+                );
             }
         }
         Ok(format!("delivered more than {FAILURES_MAX} times"))

@@ -1,11 +1,6 @@
 //! The steps that declare and delete queues.
 
-use amqp_codec::{Table, queue, table};
-
-use super::super::shape::{DEAD_LETTERS, Setting, parse};
-use super::{Application, CHANNEL, Name, Result};
-use crate::record::Leftover;
-use crate::shorthand::{method, short};
+use super::*;
 
 impl Application {
     pub(super) async fn declare(&mut self, settings: &[Setting]) -> Result {

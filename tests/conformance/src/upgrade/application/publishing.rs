@@ -1,12 +1,8 @@
 //! The steps that publish.
 
-use amqp_codec::basic::{self, Properties};
-use amqp_codec::{Array, Method, MethodId, Table, Value, table};
+use amqp_codec::{Array, Value, basic::Properties};
 
-use super::super::step::{Form, REPLY_TO};
-use super::{Application, CHANNEL, Message, Result, list};
-use crate::compare::describe;
-use crate::shorthand::short;
+use super::*;
 
 const PERSISTENT: u8 = 2;
 
