@@ -24,8 +24,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::check::Check;
 use crate::checks;
+use crate::context::PREFIX;
 use crate::control::Control;
 use crate::escape;
+use crate::fuzz::Broker;
 use crate::input;
 use crate::preflight::{Unfit, preflight};
 use crate::report::{self, CheckResult, Report};
@@ -425,6 +427,7 @@ async fn run(
     let began = Instant::now();
     let profile = plan.profile.as_ref();
     let run = async {
+        let anchored = anchored(&checks, target, options).await;
         let (found, unannounced) =
             runner::run_and_learn(checks, target, profile, options, |result| {
                 progress.add(result)
@@ -440,6 +443,10 @@ async fn run(
             incidents: found.incidents,
         };
         let queue_limits: Vec<String> = queue_limits::find(&report, target, options).await;
+        if let Some(broker) = anchored {
+            broker.sweep().await;
+            eprint!("{}", broker.warning().unwrap_or_default());
+        }
         Ran {
             report,
             unannounced,
@@ -451,4 +458,19 @@ async fn run(
         error = interrupt(&options.interrupted, std::slice::from_ref(target)) => Err(error),
         never = progress.tick() => match never {},
     }
+}
+
+/// The broker with a quorum queue that outlasts the checks, if some of those declare their own.
+async fn anchored<'a>(
+    checks: &[Rc<Check>],
+    target: &'a Target,
+    options: &Options,
+) -> Option<Broker<'a>> {
+    checks
+        .iter()
+        .find(|check| check.group() == "queue.quorum")?;
+    let mut broker = Broker::new(target, options.timeout_factor, None).await;
+    broker.prefix = format!("{PREFIX}.");
+    broker.keep_a_quorum_queue().await;
+    Some(broker)
 }

@@ -172,6 +172,11 @@ async fn compare(
     out: &mut impl Write,
 ) -> Result<(), Complaint> {
     let began = Instant::now();
+    let uses_quorum_queues = arguments.uses("quorum", &[]);
+    for endpoint in brokers.live.iter().filter(|_| uses_quorum_queues) {
+        endpoint.broker.keep_a_quorum_queue().await;
+    }
+
     report.left_out = left_out::find(arguments, brokers, &report.labels()).await;
     let said = say(out, &report.left_out_lines());
     if said.is_ok() {

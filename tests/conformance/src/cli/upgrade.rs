@@ -9,6 +9,7 @@ use std::time::Instant;
 
 use amqp_broker::{Broker, Builder, Export};
 use clap::Args;
+use futures_util::future::join_all;
 
 use super::common::{interrupt, jobs};
 use super::files::file;
@@ -16,7 +17,7 @@ use super::pair::{Pair, start_in_memory};
 use super::progress::Progress;
 use super::{Complaint, say, target};
 use crate::upgrade::{COMMON_QUEUES, Inventory, Run};
-use crate::{escape, input};
+use crate::{escape, fuzz, input};
 use report::Report;
 
 #[derive(Debug, Args)]
@@ -75,8 +76,9 @@ pub(super) async fn run(
     let mut progress = Progress::new(trials.len(), false);
     progress.bad = "differ";
     let playing = async {
+        join_all(brokers.iter().map(fuzz::Broker::keep_a_quorum_queue)).await;
         let changes = run.changes(&trials, |bad| progress.advance(bad)).await;
-        tokio::join!(brokers[0].sweep(), brokers[1].sweep());
+        join_all(brokers.iter().map(fuzz::Broker::sweep)).await;
         changes
     };
     let changes = tokio::select! {

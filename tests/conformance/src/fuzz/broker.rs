@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::io;
 use std::time::Duration;
 
+use amqp_codec::{queue, table};
 use tokio::sync::{Mutex, RwLock, RwLockReadGuard};
 use tokio::time::{sleep, timeout};
 
@@ -14,6 +15,7 @@ use crate::incident::Lost;
 use crate::leftovers::{Leftovers, delete};
 use crate::policy::{self, Demand};
 use crate::record::Leftover;
+use crate::shorthand::short;
 use crate::stream::Stream;
 use crate::target::Target;
 use crate::wire::Chop;
@@ -25,6 +27,8 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 const START_UP: Duration = Duration::from_secs(60);
 /// A busy broker must not be given up, so it has so many times as long to answer as in the suite.
 const BUSY_FACTOR: f64 = 3.0;
+/// More than a cluster has.
+const NODES_MAX: i32 = 99;
 
 /// Why a conversation has no verdict.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -219,6 +223,27 @@ impl<'a> Broker<'a> {
             Ok(())
         };
         self.on_channel(delete_all).await
+    }
+
+    /// Declares a quorum queue with a member on each node. It stays until the [`sweep`](Self::sweep).
+    ///
+    /// If quorum queues come and go at once on a cluster node that has no other, RabbitMQ can
+    /// damage that node's list of them, and then refuses new ones there.
+    pub(crate) async fn keep_a_quorum_queue(&self) {
+        let queue = short(&format!("{}.anchor", self.new_prefix()));
+        self.leftovers.add(&[Leftover::Queue(queue.clone())]);
+
+        let declare = queue::Declare {
+            queue,
+            durable: true,
+            arguments: table! { "x-queue-type" => "quorum", "x-quorum-initial-group-size" => NODES_MAX },
+            ..Default::default()
+        };
+        // A broker that refuses it has no quorum queues.
+        let declare = async |connection: &mut Connection| {
+            connection.call::<queue::DeclareOk>(1, declare).await
+        };
+        self.on_channel(declare).await;
     }
 
     /// A sentence for each limit that a queue of a conversation would have.

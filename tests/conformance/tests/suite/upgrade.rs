@@ -265,3 +265,46 @@ async fn a_bad_export_is_refused_before_any_connection() {
         );
     }
 }
+
+/// Returns the names of the quorum queues that are declared, and "-NAME" for each deletion.
+async fn quorum_queues_of(options: &str) -> Vec<String> {
+    let log = Arc::new(Mutex::new(Vec::new()));
+    let seen = Arc::clone(&log);
+    let (_broker, address) = behind(frames(move |frame, out| {
+        let mut seen = seen.lock().expect("no panic");
+        match frame.method() {
+            Some(Method::QueueDeclare(declare))
+                if declare.arguments.get_str("x-queue-type") == Some("quorum") =>
+            {
+                seen.push(declare.queue.to_string());
+            }
+            Some(Method::QueueDelete(delete)) if seen.contains(&delete.queue.to_string()) => {
+                seen.push(format!("-{}", delete.queue))
+            }
+            _ => {}
+        }
+        out.tell_server(&frame);
+    }))
+    .await;
+    program(&Vec::from_iter(
+        format!("{options} amqp://{address}").split(' '),
+    ))
+    .await;
+    log.lock().expect("no panic").clone()
+}
+
+#[tokio::test]
+async fn each_tool_keeps_one_quorum_queue_while_its_others_come_and_go() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let refused = json!({"queues": [{"name": "q", "type": "quorum", "durable": false}]});
+    std::fs::write(&file, refused.to_string()).expect("a file");
+    for options in [
+        &format!("upgrade-check --definitions {}", file.path().display()),
+        "compare --like=4.0 --seed=0 --sequences=1 --only=quorum",
+        "--filter=queue.quorum/reject-is-counted --url",
+    ] {
+        let log = quorum_queues_of(options).await;
+        assert!(log.len() > 2 && log[0].ends_with(".anchor"), "{log:?}");
+        assert_eq!(log.last(), Some(&format!("-{}", log[0])), "{log:?}");
+    }
+}
