@@ -31,6 +31,7 @@ pub(crate) struct Difference {
 /// Differences that may well have one cause. The most harmful come first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Group {
+    is_minor: bool,
     symptom: Kind,
     place: Option<QueueType>,
     edge: Option<String>,
@@ -39,6 +40,7 @@ pub(super) struct Group {
 impl Difference {
     pub(super) fn group(&self) -> Group {
         Group {
+            is_minor: self.is_minor(),
             symptom: self.symptom.clone(),
             place: self.place,
             edge: self.edge.clone(),

@@ -29,11 +29,10 @@ const ROUND: usize = 500;
 const OVERTIME: Duration = Duration::from_secs(30);
 
 /// How many smaller cases a reduction tries side by side.
-const BATCH: usize = 6;
-/// A case of so many steps is cheap to reduce, and does not wait for the more harmful ones.
-const SHORT: usize = 8;
-/// For each so many jobs, one longer case is reduced at a time. If all were, none would finish.
-const JOBS_FOR_A_REDUCTION: usize = 8;
+const BATCH: usize = 8;
+/// A case of so many moves has few smaller ones, and so needs only [`SHORT_BATCH`] jobs.
+const SHORT: usize = 4;
+const SHORT_BATCH: usize = 2;
 /// Differences beyond so many kinds are only counted.
 const KINDS_MAX: usize = 200;
 
@@ -71,7 +70,8 @@ struct Examination {
     budget: Budget,
     /// Set when a repetition could not run after that time, since each further one might wait too.
     is_abandoned: Cell<bool>,
-    /// The groups get these in their order, the most harmful first.
+    /// A permit for each job. The groups get them in their order, the most harmful first. If all
+    /// were reduced at once, none would finish.
     turns: Semaphore,
 }
 
@@ -125,7 +125,7 @@ impl<'a> Search<'a> {
             let examination = Examination {
                 budget: Budget::of_seconds(reduce_seconds),
                 is_abandoned: Cell::new(false),
-                turns: Semaphore::new(self.jobs.div_ceil(JOBS_FOR_A_REDUCTION)),
+                turns: Semaphore::new(self.jobs),
             };
             let examine = |alike| self.examine_all(alike, &examination);
             join_all(groups.into_values().map(examine)).await;
@@ -285,10 +285,12 @@ impl<'a> Search<'a> {
         difference: &Difference,
         examination: &'e Examination,
     ) -> Option<SemaphorePermit<'e>> {
-        if difference.moves.len() <= SHORT {
-            return None;
-        }
-        let turn = timeout(examination.budget.left(), examination.turns.acquire());
+        let jobs = match difference.moves.len() {
+            ..=SHORT => SHORT_BATCH,
+            _ => BATCH,
+        };
+        let turn = examination.turns.acquire_many(jobs.min(self.jobs) as u32);
+        let turn = timeout(examination.budget.left(), turn);
         turn.await.ok()?.ok()
     }
 
@@ -338,12 +340,8 @@ impl<'a> Search<'a> {
             if shown.len() > 1 && !is_cut_short {
                 let common = |case: Case, other: &Difference| case.common(&other.case);
                 let case = shown.iter().fold(best.case.clone(), common);
-                shown.extend(
-                    self.shows(case, best, pace, examination)
-                        .await
-                        .ok()
-                        .flatten(),
-                );
+                let together = self.shows(case, best, pace, examination).await;
+                shown.extend(together.ok().flatten());
             }
             let size = |shown: &Difference| shown.moves.len() + shown.case.features.len();
             if let Some(smallest) = shown.into_iter().min_by_key(size) {
