@@ -225,25 +225,31 @@ impl<'a> Broker<'a> {
         self.on_channel(delete_all).await
     }
 
-    /// Declares a quorum queue with a member on each node. It stays until the [`sweep`](Self::sweep).
+    /// On RabbitMQ, declares a quorum queue with a member on each node. It stays until the sweep.
     ///
     /// If quorum queues come and go at once on a cluster node that has no other, RabbitMQ can
     /// damage that node's list of them, and then refuses new ones there.
     pub(crate) async fn keep_a_quorum_queue(&self) {
-        let queue = short(&format!("{}.anchor", self.new_prefix()));
-        self.leftovers.add(&[Leftover::Queue(queue.clone())]);
-
         let declare = queue::Declare {
-            queue,
+            queue: short(&format!("{}.anchor", self.new_prefix())),
             durable: true,
             arguments: table! { "x-queue-type" => "quorum", "x-quorum-initial-group-size" => NODES_MAX },
             ..Default::default()
         };
-        // A broker that refuses it has no quorum queues.
-        let declare = async |connection: &mut Connection| {
-            connection.call::<queue::DeclareOk>(1, declare).await
+
+        let declare_on_rabbitmq = async |connection: &mut Connection| {
+            let properties = connection
+                .opened()
+                .map(|opened| &opened.start.server_properties);
+            if properties.and_then(|properties| properties.get_str("product")) == Some("RabbitMQ") {
+                self.leftovers
+                    .add(&[Leftover::Queue(declare.queue.clone())]);
+                connection.call::<queue::DeclareOk>(1, declare).await?;
+            }
+            Ok(())
         };
-        self.on_channel(declare).await;
+        // If it is refused, the run's own quorum queues will be too.
+        self.on_channel(declare_on_rabbitmq).await;
     }
 
     /// A sentence for each limit that a queue of a conversation would have.

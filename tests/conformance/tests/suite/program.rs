@@ -366,8 +366,8 @@ async fn long_run(closes: bool, further: &[&str]) -> Child {
         .kill_on_drop(true)
         .spawn()
         .expect("the program runs");
-    // The first is the preflight's.
-    for _ in 0..4 {
+    // The first three come before any check.
+    for _ in 0..6 {
         let (mut client, _) = listener.accept().await.expect("a connection");
         let mut server = TcpStream::connect(broker.address()).await.expect("a node");
         tokio::spawn(async move { copy_bidirectional(&mut client, &mut server).await });

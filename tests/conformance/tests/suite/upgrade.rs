@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use amqp_broker::{Broker, Permissions};
-use amqp_codec::{Method, MethodId, ReplyCode, basic, channel, queue};
+use amqp_codec::{Method, MethodId, ReplyCode, basic, channel, connection, queue};
 use amqp_tests::wrong::{Fault, Unit, drops, frames, nothing, rewrites, serve};
 use serde_json::{Value, json};
 
@@ -286,6 +286,13 @@ async fn quorum_queues_of(options: &str) -> Vec<String> {
         out.tell_server(&frame);
     }))
     .await;
+    let as_rabbitmq = rewrites(|start: &mut connection::Start<'static>| {
+        start
+            .server_properties
+            .insert("product", "RabbitMQ")
+            .expect("a short key");
+    });
+    let address = serve(address, as_rabbitmq).await;
     program(&Vec::from_iter(
         format!("{options} amqp://{address}").split(' '),
     ))
