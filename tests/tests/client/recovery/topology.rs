@@ -580,11 +580,11 @@ async fn a_slow_cancel_does_not_forget_a_queue_that_is_declared_again() {
     use std::sync::{Arc, Mutex, mpsc};
     use std::task::{Context, Wake, Waker};
 
-    struct Pause(tokio::sync::Notify, Mutex<mpsc::Receiver<()>>);
+    struct Pause(mpsc::Sender<()>, Mutex<mpsc::Receiver<()>>);
     impl Wake for Pause {
         fn wake(self: Arc<Self>) {
             if std::thread::current().name() == Some("canceller") {
-                self.0.notify_one();
+                self.0.send(()).unwrap();
                 let _ = self.1.lock().unwrap().recv();
             }
         }
@@ -595,8 +595,8 @@ async fn a_slow_cancel_does_not_forget_a_queue_that_is_declared_again() {
     client.declare(topology()).await.unwrap();
     let mut first = consume(&client, "fleeting").await;
     let (resume, resumed) = mpsc::channel();
-    let pause = Arc::new(Pause(Default::default(), Mutex::new(resumed)));
-    let waker = Waker::from(Arc::clone(&pause));
+    let (pause, paused) = mpsc::channel();
+    let waker = Waker::from(Arc::new(Pause(pause, Mutex::new(resumed))));
     let polled =
         futures_util::StreamExt::poll_next_unpin(&mut first, &mut Context::from_waker(&waker));
     assert!(polled.is_pending());
@@ -604,7 +604,8 @@ async fn a_slow_cancel_does_not_forget_a_queue_that_is_declared_again() {
     let canceller = first.canceller();
     let thread = std::thread::Builder::new().name("canceller".into());
     let thread = thread.spawn(move || canceller.cancel()).unwrap();
-    soon("the wake", pause.0.notified()).await;
+    // The runtime stands still meanwhile, because one of its tasks could use up the waker.
+    paused.recv_timeout(Duration::from_secs(60)).unwrap();
     drop(first);
     client.declare(topology()).await.unwrap();
     drop(resume);
