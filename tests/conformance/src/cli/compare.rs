@@ -150,7 +150,8 @@ pub(super) async fn run(
     finish(arguments, &targets, &search, report, out)
 }
 
-/// Beside two live brokers, the one in memory only shows what to wait for, so it is made as like them as it can be.
+/// Beside two live brokers, the one in memory only shows what to wait for, so it is made as like
+/// them as it can be.
 fn memory_settings(pair: &Pair, live: &[Compared]) -> amqp_broker::Builder {
     let older = ["3.", "4.0", "4.1", "4.2"].map(|series| format!("RabbitMQ {series}"));
     let is_older = |broker: &Compared| older.iter().any(|old| broker.name.starts_with(old));

@@ -14,7 +14,7 @@ use super::sequence::Message;
 pub(crate) type Details = BTreeMap<(Class, String), String>;
 
 /// A method with the fields that are set.
-pub(crate) fn method(method: &Method<'_>) -> String {
+pub(super) fn method(method: &Method<'_>) -> String {
     let debug: String = format!("{method:?}");
     let inner: Option<(&str, &str)> = debug
         .split_once(" { ")

@@ -15,6 +15,7 @@ use tokio::time::{sleep, timeout};
 use super::case::Case;
 use super::client::Endpoint;
 use super::difference::Difference;
+use super::features::Features;
 use super::kind::{Class, Kind};
 use super::player::{Move, Player};
 use super::seen::{Role, Seen, Symptom};
@@ -328,8 +329,10 @@ impl<'a> Game<'a> {
             _ => format!("after-{verb}"),
         };
         let doubtful = doubtful(&sequence, &symptom.answers.join(" "));
-        let mut features = case.features_without(sequence, &self.unfinished);
-        features.retain(|_| needs_features);
+        let features = match needs_features {
+            true => case.features_without(sequence, &self.unfinished),
+            false => Features::new(),
+        };
 
         let subject = trial.map(|trial| trial.subject);
         self.outcome.differences.push(Difference {

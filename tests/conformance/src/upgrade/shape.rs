@@ -116,7 +116,8 @@ impl Shape {
     /// Keeps this setting, and what it cannot do without.
     pub(super) fn keep_only(&mut self, setting: &str) {
         let is_needed = |key| key == DEAD_LETTERS && setting.starts_with("x-dead-letter");
-        (self.0).retain(|&key, _| key == TYPE || key == setting || is_needed(key));
+        let is_kept = |key| key == TYPE || key == setting || is_needed(key);
+        self.0.retain(|&key, _| is_kept(key));
     }
 }
 

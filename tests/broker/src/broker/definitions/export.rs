@@ -8,6 +8,9 @@ use super::super::access::Users;
 use super::super::host::Policies;
 use super::{Definitions, DefinitionsError, Item, Step, read};
 
+/// Each queue is matched against each policy.
+const POLICIES_MAX: usize = 2000;
+
 /// The queues of a definitions file. It has nothing about users.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
@@ -45,24 +48,24 @@ impl Export {
 
         let (mut queues, mut ignored_policies) = (Vec::new(), file.ignored_policies);
         let mut hosts = BTreeMap::<String, (Option<String>, Policies)>::new();
-        // Each queue is matched against each policy.
-        let mut room_for_policies = 0..2000;
+        let mut policy_count = 0;
         for Item { host, label, step } in file.items {
             let (default_type, policies) = hosts.entry(host.clone()).or_default();
             match step {
                 Step::DefaultQueueType(name) => *default_type = Some(name),
+                Step::Policy(_) if policy_count == POLICIES_MAX => {
+                    ignored_policies.push(format!("{label}: there are too many"));
+                }
                 Step::Policy(policy) => {
-                    match room_for_policies.next().map(|_| policies.add(policy)) {
-                        Some(Ok(_)) => {}
-                        Some(Err(error)) => {
-                            ignored_policies.push(format!("{label}: {}", error.text))
-                        }
-                        None => ignored_policies.push(format!("{label}: there are too many")),
+                    policy_count += 1;
+                    if let Err(refusal) = policies.add(policy) {
+                        ignored_policies.push(format!("{label}: {}", refusal.text));
                     }
                 }
                 Step::Queue(declaration, stated_type) => {
                     let takes_default = declaration.durable && !declaration.auto_delete;
-                    let queue_type = (declaration.arguments.get_str("x-queue-type"))
+                    let argument = declaration.arguments.get_str("x-queue-type");
+                    let queue_type = argument
                         .or(stated_type.as_deref())
                         .or(default_type.as_deref().filter(|_| takes_default))
                         .unwrap_or("classic");

@@ -62,7 +62,8 @@ impl Reader<'_> {
         let pattern = Regex::new(&pattern).inspect_err(|error| {
             let reason = format!("the pattern is not supported: {error}");
             self.definitions.leave_out(label, &reason);
-            (self.definitions.ignored_policies).push(format!("{label}: {reason}"));
+            let line = format!("{label}: {reason}");
+            self.definitions.ignored_policies.push(line);
         });
         Ok(pattern.ok().map(|pattern| Policy {
             name: name.to_string(),

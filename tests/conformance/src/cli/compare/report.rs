@@ -18,8 +18,6 @@ use crate::target::Target;
 /// A line of text is cut here. JSON has all of it.
 const WIDTH: usize = 700;
 const CELL_WIDTH: usize = 64;
-/// What the options of a case begin with, in its command.
-const SEED: &str = " --seed=";
 
 /// What `--json` writes.
 #[derive(Debug, Default, Serialize)]
@@ -42,6 +40,9 @@ pub(super) struct Report {
     /// The user has asked for particular steps, and gets to see them whatever their section.
     #[serde(skip)]
     pub(super) is_repetition: bool,
+    /// What each `repeat` begins with.
+    #[serde(skip)]
+    command: String,
 }
 
 #[derive(Debug, Serialize)]
@@ -55,6 +56,9 @@ pub(super) struct Difference {
     is_reduced: bool,
     section: Section,
     repeat: String,
+    /// The rest of `repeat`.
+    #[serde(skip)]
+    options: String,
     /// The step that a row of the table shows.
     #[serde(skip)]
     decisive_step: String,
@@ -91,8 +95,9 @@ impl Report {
         (self.sequences, self.steps, self.deliveries) =
             (findings.sequences, findings.moves, findings.deliveries);
         (self.by_timing, self.unexamined) = (findings.by_timing, findings.unexamined);
+        self.command = command(pair, targets);
         for (case, moves) in findings.under_way {
-            let repeat = repeat(pair, targets, &case);
+            let repeat = format!("{} {}", self.command, options(pair, &case));
             self.under_way.push(UnderWay::new(case.seed, moves, repeat));
         }
         for (kind, tally) in findings.accepted {
@@ -106,11 +111,13 @@ impl Report {
                 false if finding.is_reduced => Section::ValidInput,
                 false => Section::Unreduced,
             };
+            let options = options(pair, &finding.example.case);
             self.differences.push(Difference {
                 kind: kind.to_string(),
                 summary: kind.class.summary(),
                 sequences: finding.sequences.count(),
-                repeat: repeat(pair, targets, &finding.example.case),
+                repeat: format!("{} {options}", self.command),
+                options,
                 decisive_step: finding.example.decisive_move().to_owned(),
                 section,
                 steps: finding.example.moves,
@@ -179,31 +186,21 @@ impl Report {
 
     /// One row for each of these differences, with the options that show it in full.
     fn table(&self, differences: &[&Difference]) -> String {
-        let Some((command, _)) = differences
-            .first()
-            .and_then(|first| first.repeat.rsplit_once(SEED))
-        else {
+        if differences.is_empty() {
             return String::new();
-        };
+        }
 
         let mut table = Table::new();
         table.load_style(NOTHING);
         let [one, other] = [0, 1].map(|index| escape::line(&self.labels()[index]));
         table.set_header(["kind", "step", &one, &other, "OPTIONS"]);
         for difference in differences {
-            let (_, options) = difference.repeat.rsplit_once(SEED).unwrap_or_default();
             let [one, other] = from_first_difference(&difference.answers, CELL_WIDTH);
             let step = cut(&difference.decisive_step, 2 * CELL_WIDTH);
-            table.add_row([
-                difference.kind.clone(),
-                step,
-                one,
-                other,
-                format!("{}{options}", SEED.trim_start()),
-            ]);
+            table.add_row([&difference.kind, &step, &one, &other, &difference.options]);
         }
 
-        let (rows, command) = (table.trim_fmt(), escape::line(command));
+        let (rows, command) = (table.trim_fmt(), escape::line(&self.command));
         format!(
             "\nEdge values, and the wording of refusals:\n{rows}\n  repeat: {command} OPTIONS\n"
         )
@@ -330,19 +327,25 @@ fn from_first_difference([one, other]: &[String; 2], width: usize) -> [String; 2
     [one, other].map(|text| cut(&text[start..], width))
 }
 
-fn repeat(pair: &Pair, targets: &[Target], case: &Case) -> String {
+/// The command, with the brokers of this run.
+fn command(pair: &Pair, targets: &[Target]) -> String {
     let quote = |url: String| shlex::try_quote(&url).unwrap_or_default().into_owned();
     let urls = targets.iter().map(Target::url).map(quote);
     let mut words = vec![urls.collect::<Vec<String>>().join(" --with ")];
     if pair.with.is_none() {
         words.push(format!("--like={}", pair.like));
     }
+    format!("amqp-conformance compare {}", words.join(" "))
+}
+
+/// The options that play this case again.
+fn options(pair: &Pair, case: &Case) -> String {
     let steps: Vec<String> = case.steps.iter().flatten().map(usize::to_string).collect();
     let features: Vec<&str> = case.features.iter().copied().collect();
-    words.push(match case.steps {
+    let mut words = vec![match case.steps {
         Some(_) => format!("--seed={} --steps={}", case.seed, steps.join(",")),
         None => format!("--seed={} --sequences=1", case.seed),
-    });
+    }];
     words.push(format!("--only={}", features.join(",")));
     if case.queue_types == QueueTypes::Unnamed {
         words.push(format!("--without={QUEUE_TYPE}"));
@@ -350,5 +353,5 @@ fn repeat(pair: &Pair, targets: &[Target], case: &Case) -> String {
     if pair.timeout_factor != 1.0 {
         words.push(format!("--timeout-factor={}", pair.timeout_factor));
     }
-    format!("amqp-conformance compare {}", words.join(" "))
+    words.join(" ")
 }
