@@ -8,7 +8,7 @@ use amqp_codec::{ReplyCode, ShortStr, Table, Value, queue};
 use super::super::refusal::Refusal;
 use super::deprecated::DeprecatedFeature;
 use super::rules::{Order, Rules, Version};
-use super::value::{erlang, plain, same_value, type_name};
+use super::value::{erlang_latin1, same_value, shown, type_name};
 
 /// A queue that a client asks something of. It shows as in RabbitMQ's errors.
 #[derive(Clone, Copy)]
@@ -115,7 +115,7 @@ impl Values {
             }
             (Self::Offset, Value::LongStr(_), _) if !is_offset(value) => Some(format!(
                 "{{invalid_stream_offset_arg,{{longstr,{}}}}}",
-                erlang(value)
+                erlang_latin1(value)
             )),
             (Self::Integer, _, Some(_))
             | (Self::Offset, ..)
@@ -275,7 +275,7 @@ impl Subject<'_> {
                 let written = declarations.iter().find_map(|it| it.arguments.get(setting));
                 format!(
                     "the value '{}' of type '{}'",
-                    plain(it),
+                    shown(it),
                     type_name(written.as_ref().unwrap_or(it))
                 )
             };
@@ -286,9 +286,9 @@ impl Subject<'_> {
                 (None, None) => continue,
                 (Some(current), Some(received)) if same_value(&current, &received) => continue,
                 (Some(current), Some(Value::Void)) => {
-                    format!("received none but current is '{}'", plain(&current))
+                    format!("received none but current is '{}'", shown(&current))
                 }
-                (Some(current), Some(received)) => both(&plain(&received), &plain(&current)),
+                (Some(current), Some(received)) => both(&shown(&received), &shown(&current)),
                 (Some(current), None) => format!("received none but current is {}", one(&current)),
                 (None, Some(received)) => {
                     format!("received {} but current is none", one(&received))

@@ -52,11 +52,52 @@ pub(super) fn plain(value: &Value<'_>) -> String {
     }
 }
 
+/// A value in an error text. Erlang reads bytes that are not UTF-8 as Latin-1.
+pub(super) fn shown(value: &Value<'_>) -> String {
+    match value.as_bytes().map(|bytes| (str::from_utf8(bytes), bytes)) {
+        Some((Ok(text), _)) => text.to_owned(),
+        Some((Err(_), bytes)) => bytes.iter().copied().map(char::from).collect(),
+        None => erlang(value),
+    }
+}
+
 /// A value in Erlang's notation.
 pub(super) fn erlang(value: &Value<'_>) -> String {
+    let typed = |value: &Value<'_>| format!("{},{}", type_name(value), erlang(value));
     match value {
-        Value::LongStr(text) if text.is_empty() => "<<>>".to_owned(),
-        Value::LongStr(text) => format!("<<\"{text}\">>"),
+        Value::LongStr(bytes) | Value::Bytes(bytes) => binary(bytes.as_bytes()),
+        Value::F32(number) => format!("{:?}", f64::from(*number)),
+        Value::F64(number) => format!("{number:?}"),
+        Value::Timestamp(seconds) => seconds.to_string(),
+        Value::Decimal(decimal) => format!("{{{},{}}}", decimal.scale, decimal.value),
+        Value::Array(items) => tuples(items.iter().map(|item| typed(&item))),
+        Value::Table(entries) => {
+            let entries = entries.iter();
+            tuples(entries.map(|(key, it)| format!("{},{}", binary(key.as_bytes()), typed(&it))))
+        }
         _ => plain(value),
+    }
+}
+
+/// The same where RabbitMQ takes each byte of a text for a character.
+pub(super) fn erlang_latin1(value: &Value<'_>) -> String {
+    let text = erlang(value).replace("\"/utf8>>", "\">>");
+    text.bytes().map(char::from).collect()
+}
+
+fn tuples(contents: impl Iterator<Item = String>) -> String {
+    let tuples = Vec::from_iter(contents.map(|content| format!("{{{content}}}")));
+    format!("[{}]", tuples.join(","))
+}
+
+fn binary(bytes: &[u8]) -> String {
+    match str::from_utf8(bytes) {
+        Ok("") => "<<>>".to_owned(),
+        Ok(text) if text.is_ascii() => format!("<<\"{text}\">>"),
+        Ok(text) => format!("<<\"{text}\"/utf8>>"),
+        Err(_) => format!(
+            "<<{}>>",
+            Vec::from_iter(bytes.iter().map(u8::to_string)).join(",")
+        ),
     }
 }

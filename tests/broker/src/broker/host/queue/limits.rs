@@ -79,17 +79,18 @@ impl<S: Subscriber> Queue<S> {
     /// Whether the queue, with so many more messages and bytes, exceeds so many tenths of a limit.
     fn exceeds(&self, tenths: u128, messages: usize, bytes: usize) -> bool {
         let (mut messages, mut bytes) = (self.ready.len() + messages, self.ready.bytes() + bytes);
-        let keeps_dead = self
-            .settings
-            .dead_letters
-            .as_ref()
-            .is_some_and(|it| it.at_least_once);
+        let keeps_dead = self.keeps_dead_letters();
         messages += self.delayed.len() + if keeps_dead { self.dead.len() } else { 0 };
         bytes += self.bytes_aside;
         let over = |value: usize, max: Option<usize>| {
             max.is_some_and(|max| value as u128 > max as u128 * tenths / 10)
         };
         over(messages, self.settings.max_length) || over(bytes, self.settings.max_bytes)
+    }
+
+    fn keeps_dead_letters(&self) -> bool {
+        let dead_letters = self.settings.dead_letters.as_ref();
+        dead_letters.is_some_and(|settings| settings.at_least_once)
     }
 
     fn is_over(&self) -> bool {
@@ -109,7 +110,10 @@ impl<S: Subscriber> Queue<S> {
                 let dead = self.dead.make_contiguous().split_at_mut(dead).1;
                 dead.reverse();
                 let count = dead.len();
-                self.dead.rotate_right(count);
+                // In RabbitMQ, earlier dead letters that come at most once have left by now.
+                if self.keeps_dead_letters() {
+                    self.dead.rotate_right(count);
+                }
             }
         } else if self.is_over() || !self.exceeds(8, 0, 0) {
             let is_shut = self.is_over();
