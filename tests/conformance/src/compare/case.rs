@@ -2,7 +2,8 @@
 
 use super::features::{self, Features, QueueTypes};
 use super::generator::generate;
-use super::sequence::{Action, Names, Sequence, method};
+use super::names::Names;
+use super::sequence::{Action, Sequence, method};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Case {

@@ -7,8 +7,9 @@ use amqp_wire::Event::Eof;
 
 use super::describe;
 use super::kind::Class;
+use super::names::{Made, Names};
 use super::seen::{Event, Role, Seen};
-use super::sequence::{Message, Mode, Name, Names, method, short};
+use super::sequence::{Message, Mode, Name, REPLY_QUEUE, method, short};
 use super::socket::Socket;
 use super::working::{Channel, Held, WORK};
 use crate::fuzz::{Broker, probe};
@@ -31,11 +32,10 @@ pub(crate) struct Endpoint<'a> {
 
 impl<'a> Endpoint<'a> {
     pub(crate) async fn new(broker: Broker<'a>) -> Self {
-        let flow: Method<'static> = method!(channel::Flow { active: true });
-        let consumer_tag: Name = short(NOBODY);
-        let lack: Option<probe::Lack> = probe::refusal(&broker, vec![flow.clone()], None).await;
-        let barrier: Method<'static> =
-            lack.map_or(flow, |_| method!(basic::Cancel { consumer_tag }));
+        let flow = method!(channel::Flow { active: true });
+        let consumer_tag = short(NOBODY);
+        let lack = probe::refusal(&broker, vec![flow.clone()], None).await;
+        let barrier = lack.map_or(flow, |_| method!(basic::Cancel { consumer_tag }));
         Self { broker, barrier }
     }
 }
@@ -125,10 +125,10 @@ impl<'a> Client<'a> {
 
     pub(super) async fn send(&mut self, method: Method<'static>, seen: &mut Seen) -> Option<()> {
         self.open(seen).await?;
-        let channel: &mut Channel = self.channel.as_mut()?;
+        let channel = self.channel.as_mut()?;
         match &method {
             Method::BasicConsume(consume) => {
-                let queue: String = self.names.hide(&consume.queue.to_string_lossy());
+                let queue = self.names.hide(&consume.queue.to_string_lossy());
                 channel
                     .consumers
                     .insert((&consume.consumer_tag).into(), queue);
@@ -137,6 +137,7 @@ impl<'a> Client<'a> {
             _ => {}
         }
         channel.sends(&method);
+
         match method {
             // Nothing may follow these before their answer.
             Method::ConnectionClose(_) => _ = self.call(0, method, seen).await,
@@ -172,7 +173,7 @@ impl<'a> Client<'a> {
             self.call(PROBE, method!(channel::Open {}), seen).await?;
             self.probe_is_open = true;
         }
-        let declare: Method<'static> = method!(queue::Declare {
+        let declare = method!(queue::Declare {
             queue,
             passive: true
         });
@@ -190,14 +191,15 @@ impl<'a> Client<'a> {
     /// Notes all events until the awaited channel answers or ends.
     async fn read(&mut self, awaited: u16, seen: &mut Seen) -> Option<Method<'static>> {
         for _ in 0..METHODS_MAX {
-            let event: amqp_wire::Event = self.socket.as_mut()?.next().await;
+            let event = self.socket.as_mut()?.next().await;
             let (amqp_wire::Event::Frame(frame), Some(method)) = (&event, event.method()) else {
                 // Whether a connection is reset depends on what the broker had not read yet.
                 let event = if event.is_end() { Eof } else { event };
                 self.give_up(event.to_string(), seen).await;
                 return None;
             };
-            let number: u16 = frame.channel;
+
+            let number = frame.channel;
             match &method {
                 Method::ConnectionClose(_) | Method::ConnectionCloseOk(_) => {
                     self.end(0, &method, seen).await;
@@ -236,8 +238,9 @@ impl<'a> Client<'a> {
         if let Some(text) = limit::reached(close) {
             self.stop_run(format!("a limit is reached ({text}); {FEWER}"), seen);
         }
-        let name: String = close.id().to_string();
-        let event: Event = match (close, &mut self.socket) {
+
+        let name = close.id().to_string();
+        let event = match (close, &mut self.socket) {
             (Method::ConnectionClose(close), Some(socket)) => {
                 socket.send(0, method!(connection::CloseOk {})).await;
                 let blamed: [u16; 2] = [close.class_id, close.method_id];
@@ -250,6 +253,7 @@ impl<'a> Client<'a> {
             }
             _ => Event::new(Role::Answer, name),
         };
+
         if number == PROBE {
             self.probe_is_open = false;
             return;
@@ -263,7 +267,7 @@ impl<'a> Client<'a> {
     }
 
     fn refusal(&self, name: String, code: ReplyCode, text: &Name, blamed: [u16; 2]) -> Event {
-        let text: String = self.names.hide(&text.to_string_lossy());
+        let text = self.names.hide(&text.to_string_lossy());
         // Erlang breaks a long value into lines, at places that depend on the names.
         let text: String = text.lines().map(str::trim_start).collect();
         let (role, text): (Role, &str) = match text.find(probe::DEPRECATED) {
@@ -272,8 +276,8 @@ impl<'a> Client<'a> {
             None if code == ReplyCode::INTERNAL_ERROR => (Role::InternalError, &text),
             None => (Role::Refusal, &text),
         };
-        let code: String = format!("{} at method {}.{}:", code.0, blamed[0], blamed[1]);
-        let event: Event = Event::new(role, name).with(Class::ReplyCode, "", code);
+        let code = format!("{} at method {}.{}:", code.0, blamed[0], blamed[1]);
+        let event = Event::new(role, name).with(Class::ReplyCode, "", code);
         event.with(Class::ReplyText, "", text)
     }
 
@@ -302,10 +306,12 @@ impl<'a> Client<'a> {
             };
             (message.properties, message.body) = (properties, body.into());
         }
+        self.learn_names(method, &message);
+
         // RabbitMQ 4.0 can deliver to the last channel with this number after its close-ok.
-        let channel: &mut Channel = self.channel.as_mut()?;
-        let lane: String = channel.lane(&self.name, method);
-        let mut confirmed: Vec<u64> = Vec::new();
+        let channel = self.channel.as_mut()?;
+        let lane = self.names.hide(&channel.lane(&self.name, method));
+        let mut confirmed = Vec::new();
         for event in channel.observe(Side::Server, method.clone()) {
             match event {
                 observer::Event::PublishEnded(publish) => confirmed.extend(publish.number),
@@ -321,6 +327,11 @@ impl<'a> Client<'a> {
                 _ => {}
             }
         }
+
+        // A long property is shown as a hash, in which no name could be hidden.
+        if let Some(address) = &mut message.properties.reply_to {
+            *address = short(&self.names.hide(&address.to_string_lossy()));
+        }
         for mut event in events(channel, method, &message, confirmed) {
             event.text = self.names.hide(&event.text);
             for value in event.details.values_mut() {
@@ -332,6 +343,19 @@ impl<'a> Client<'a> {
             seen.note(&lane, event);
         }
         Some(())
+    }
+
+    fn learn_names(&mut self, method: &Method<'static>, message: &Message) {
+        let address = message.properties.reply_to.as_ref();
+        let address =
+            address.filter(|to| to.as_bytes().starts_with(b"amq.") && **to != REPLY_QUEUE);
+        let made = self
+            .channel
+            .as_mut()
+            .and_then(|channel| channel.made_name(method));
+        if let Some((sort, name)) = made.or(address.map(|address| (Made::ReplyAddress, address))) {
+            self.names.learn(sort, name);
+        }
     }
 }
 
@@ -350,7 +374,7 @@ fn events(
             .with(Class::Delivery, "routing-key", format!("{key:?}"))
     };
     let mut delivery = |event: Event, tag: u64, redelivered: bool| {
-        let event: Event = event.with(Class::Delivery, "redelivered", redelivered);
+        let event = event.with(Class::Delivery, "redelivered", redelivered);
         event.with(Class::Delivery, "delivery-tag", channel.count(tag))
     };
     // One event for each publish, however the broker has grouped the confirms. The number in the
@@ -363,15 +387,16 @@ fn events(
             .map(|number| format!("{} for publish {number}", method.id()));
         texts.map(|text| Event::new(Role::Confirm, text)).collect()
     };
+
     let answer = Event::new(Role::Answer, method.id().to_string());
     vec![match method {
         Method::BasicDeliver(deliver) => {
-            let event: Event = content("", &deliver.exchange, &deliver.routing_key);
+            let event = content("", &deliver.exchange, &deliver.routing_key);
             delivery(event, deliver.delivery_tag, deliver.redelivered)
         }
         Method::BasicGetOk(ok) => {
-            let event: Event = content("", &ok.exchange, &ok.routing_key);
-            let event: Event = event.with(Class::Count, "message-count", ok.message_count);
+            let event = content("", &ok.exchange, &ok.routing_key);
+            let event = event.with(Class::Count, "message-count", ok.message_count);
             delivery(event, ok.delivery_tag, ok.redelivered)
         }
         Method::BasicReturn(back) => content(" back", &back.exchange, &back.routing_key)

@@ -5,12 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use amqp_codec::basic::Properties;
 use amqp_codec::conversation::Feature;
 use amqp_codec::{Limits, Method, Table, Value, queue, table};
 
 use super::sequence::{
-    Action, Message, Mode, Name, QueueType, Sequence, Settlement, method, short,
+    Action, Message, Mode, Name, QueueType, REPLY_QUEUE, Sequence, Settlement, method, short,
 };
 use crate::fuzz::{Broker, probe};
 
@@ -77,13 +76,19 @@ const FEATURES: &[(&str, Probe)] = &[
     ("cc", Nothing),
     ("bcc", Nothing),
     ("decimals", Nothing),
+    ("timestamps", Nothing),
     ("global-prefetch", Probe::Method(|_| method!(basic::Qos { prefetch_count: 1, global: true }))),
     ("transient-queues", Probe::Method(|queue| method!(queue::Declare { queue }))),
     ("server-named-queues", Fuzzer(Feature::ServerNamedQueues)),
+    ("server-named-consumers", Nothing),
+    ("direct-reply-to", Probe::Method(|_| method!(basic::Consume { queue: REPLY_QUEUE, no_ack: true }))),
+    // A user with the least rights may not name a queue like a consumer tag or a reply address.
+    ("amq-names", Probe::Method(|own| method!(queue::Delete { queue: short(&format!("amq.ctag-{own}")) }))),
     ("exclusive", Nothing),
     ("auto-delete", Nothing),
     ("x-expires", Argument(Classic, "x-expires", "3600000")),
     ("other-arguments", Nothing),
+    ("integer-types", Nothing),
     ("unbind", Fuzzer(Feature::Unbind)),
     ("exchange-bindings", Fuzzer(Feature::ExchangeBindings)),
     ("alternate-exchange", Nothing),
@@ -124,14 +129,15 @@ pub(crate) async fn lack(broker: &Broker<'_>, feature: &str, types: QueueTypes) 
         .iter()
         .chain([of_types])
         .find(|(name, _)| *name == feature)?;
-    let queue: Name = short(&broker.new_prefix());
-    let lack: probe::Lack = match *how {
+
+    let queue = short(&broker.new_prefix());
+    let lack = match *how {
         Nothing => None,
         Fuzzer(feature) => probe::lack(broker, feature).await,
         Probe::Method(method) => probe::refusal(broker, vec![method(queue)], None).await,
         Argument(queue_type, key, text) => {
-            let number: Option<Value<'_>> = text.parse::<i32>().ok().map(Value::from);
-            let flag: Option<Value<'_>> = text.parse::<bool>().ok().map(Value::from);
+            let number = text.parse::<i32>().ok().map(Value::from);
+            let flag = text.parse::<bool>().ok().map(Value::from);
             let mut arguments: Table<'static> = table! { QUEUE_TYPE => queue_type.name() };
             if (queue_type, types) == (Classic, QueueTypes::Unnamed) {
                 arguments.remove(QUEUE_TYPE);
@@ -158,6 +164,7 @@ pub(super) fn keep(allowed: &Features, types: QueueTypes, sequence: &mut Sequenc
         first: BTreeMap::new(),
         tags: Vec::new(),
     };
+
     for mode in &mut sequence.clients {
         match mode {
             Mode::Confirms if !filter.keeps("confirms") => *mode = Mode::Plain,
@@ -165,11 +172,24 @@ pub(super) fn keep(allowed: &Features, types: QueueTypes, sequence: &mut Sequenc
             _ => {}
         }
     }
+
     sequence.steps.retain_mut(|step| {
+        let needed = step.trial.map_or(&[][..], |trial| trial.features);
+        if !needed.iter().all(|feature| filter.keeps(feature)) {
+            return false;
+        }
         if let Some(declare) = &mut step.needs {
             filter.queue(declare);
         }
-        filter.action(&mut step.action)
+        // A trial's exclusive queue may lack the prefix, and the clean-up would not delete it.
+        match &mut step.action {
+            Action::Send(Method::QueueDeclare(declare))
+                if declare.exclusive && !needed.is_empty() =>
+            {
+                true
+            }
+            action => filter.action(action),
+        }
     });
     filter.used
 }
@@ -187,7 +207,7 @@ struct Filter<'a> {
 impl Filter<'_> {
     /// Notes a use of the feature, if it is allowed.
     fn keeps(&mut self, feature: &str) -> bool {
-        let allowed: Option<&&'static str> = self.allowed.get(feature);
+        let allowed = self.allowed.get(feature);
         self.used.extend(allowed);
         allowed.is_some()
     }
@@ -201,10 +221,17 @@ impl Filter<'_> {
     }
 
     fn arguments(&mut self, arguments: &mut Table<'static>) {
-        retain(arguments, |key| match key {
+        retain(arguments, |key, _| match key {
             QUEUE_TYPE => self.types == QueueTypes::Named,
             _ => self.keeps(of_argument(key)),
         });
+
+        let entries = arguments.iter().map(|(key, value)| match value.as_i64() {
+            _ if matches!(value, Value::I32(_) | Value::I64(_)) => (key, value),
+            Some(number) if !self.keeps("integer-types") => (key, Value::I64(number)),
+            _ => (key, value),
+        });
+        *arguments = entries.collect();
     }
 
     /// Returns whether the step stays.
@@ -232,14 +259,14 @@ impl Filter<'_> {
 
     fn method(&mut self, method: &mut Method<'static>) -> bool {
         match method {
-            Method::QueueDeclare(declare) if declare.queue.is_empty() => {
+            Method::QueueDeclare(declare) if declare.queue.is_empty() && !declare.passive => {
                 self.queue(declare);
                 declare.exclusive = true;
                 return self.keeps("server-named-queues");
             }
             Method::QueueDeclare(declare) => self.queue(declare),
             Method::ExchangeDeclare(declare) => {
-                let feature: String = format!("{}-exchanges", declare.kind);
+                let feature = format!("{}-exchanges", declare.kind);
                 if all().any(|known| known == feature) && !self.keeps(&feature) {
                     declare.kind = short("fanout");
                 }
@@ -247,7 +274,11 @@ impl Filter<'_> {
                 self.arguments(&mut declare.arguments);
             }
             Method::BasicConsume(consume) => {
-                if self.tags.contains(&consume.consumer_tag) && !self.keeps("same-tag") {
+                let stays = match &consume.consumer_tag {
+                    tag if tag.is_empty() => self.keeps("server-named-consumers"),
+                    tag => !self.tags.contains(tag) || self.keeps("same-tag"),
+                };
+                if !stays {
                     consume.consumer_tag = short(&format!("d{}", self.tags.len()));
                 }
                 self.tags.push(consume.consumer_tag.clone());
@@ -255,18 +286,22 @@ impl Filter<'_> {
                 self.arguments(&mut consume.arguments);
             }
             Method::QueueBind(bind) => {
-                retain(&mut bind.arguments, |_| self.keeps("binding-arguments"))
+                retain(&mut bind.arguments, |_, _| self.keeps("binding-arguments"))
             }
             Method::QueueUnbind(unbind) => {
-                retain(&mut unbind.arguments, |_| self.keeps("binding-arguments"));
+                retain(&mut unbind.arguments, |_, _| {
+                    self.keeps("binding-arguments")
+                });
                 return self.keeps("unbind");
             }
             Method::ExchangeBind(bind) => {
-                retain(&mut bind.arguments, |_| self.keeps("binding-arguments"));
+                retain(&mut bind.arguments, |_, _| self.keeps("binding-arguments"));
                 return self.keeps("exchange-bindings");
             }
             Method::ExchangeUnbind(unbind) => {
-                retain(&mut unbind.arguments, |_| self.keeps("binding-arguments"));
+                retain(&mut unbind.arguments, |_, _| {
+                    self.keeps("binding-arguments")
+                });
                 return self.keeps("exchange-bindings") && self.keeps("unbind");
             }
             Method::BasicQos(qos) => {
@@ -296,7 +331,7 @@ impl Filter<'_> {
         if queue_type != Classic
             && (self.types == QueueTypes::Unnamed || !self.keeps(queue_type.name()))
         {
-            retain(&mut declare.arguments, |key| {
+            retain(&mut declare.arguments, |key, _| {
                 OF_CLASSIC_QUEUES.contains(&of_argument(key))
             });
         }
@@ -304,6 +339,7 @@ impl Filter<'_> {
         self.flag(&mut declare.exclusive, "exclusive");
         self.flag(&mut declare.auto_delete, "auto-delete");
         declare.durable = declare.durable || !(declare.exclusive || self.keeps("transient-queues"));
+
         let first = self
             .first
             .entry(declare.queue.clone())
@@ -316,7 +352,7 @@ impl Filter<'_> {
 
     fn message(&mut self, message: &mut Message) {
         self.flag(&mut message.publish.mandatory, "mandatory");
-        let properties: &mut Properties<'static> = &mut message.properties;
+        let properties = &mut message.properties;
         self.option(&mut properties.delivery_mode, "delivery-mode");
         self.option(&mut properties.priority, "priority");
         self.option(&mut properties.expiration, "expiration");
@@ -325,18 +361,14 @@ impl Filter<'_> {
         for text in Message::free_texts(properties) {
             self.option(text, "other-properties");
         }
+
         properties.headers = properties.headers.take().and_then(|raw| {
-            let mut headers: Table<'static> = raw.into_table(&Limits::default()).ok()?;
+            let mut headers = raw.into_table(&Limits::default()).ok()?;
             let was_empty = headers.is_empty();
-            let is_decimal = |value: &Value<'_>| matches!(value, Value::Decimal(_));
-            let decimals: Vec<String> = headers
-                .iter()
-                .filter(|(_, value)| is_decimal(value))
-                .map(|(key, _)| (&key).into())
-                .collect();
-            retain(&mut headers, |key| match key {
-                "CC" | "BCC" => self.keeps(&key.to_lowercase()),
-                _ if decimals.iter().any(|name| name == key) => self.keeps("decimals"),
+            retain(&mut headers, |key, value| match (key, value) {
+                ("CC" | "BCC", _) => self.keeps(&key.to_lowercase()),
+                (_, Value::Decimal(_)) => self.keeps("decimals"),
+                (_, Value::Timestamp(_)) => self.keeps("headers") && self.keeps("timestamps"),
                 _ => self.keeps("headers"),
             });
             (!headers.is_empty() || was_empty && self.keeps("headers")).then(|| headers.into())
@@ -354,10 +386,10 @@ fn of_argument(key: &str) -> &'static str {
     }
 }
 
-fn retain(table: &mut Table<'static>, mut is_kept: impl FnMut(&str) -> bool) {
+fn retain(table: &mut Table<'static>, mut is_kept: impl FnMut(&str, &Value<'_>) -> bool) {
     let kept: Table<'static> = table
         .iter()
-        .filter(|(key, _)| is_kept(&key.to_string_lossy()))
+        .filter(|(key, value)| is_kept(&key.to_string_lossy(), value))
         .collect();
     *table = kept;
 }

@@ -14,6 +14,7 @@ pub(crate) mod features;
 mod findings;
 mod generator;
 mod kind;
+mod names;
 mod play;
 mod player;
 mod search;

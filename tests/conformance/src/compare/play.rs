@@ -17,9 +17,10 @@ use super::client::Endpoint;
 use super::difference::Difference;
 use super::features::Features;
 use super::kind::{Class, Kind};
+use super::names::Names;
 use super::player::{Move, Player};
 use super::seen::{Role, Seen, Symptom};
-use super::sequence::{Action, Names, Sequence, Step, Trial};
+use super::sequence::{Action, Sequence, Step, Trial};
 
 /// How many moves a step may take. A broker could cancel the watcher again and again.
 const MOVES_MAX: usize = 10;
@@ -120,10 +121,7 @@ pub(super) async fn play(
 ) -> Outcome {
     let names = names_on(&brokers.memory);
     let (sequence, features) = case.sequence(&names);
-    let player = |endpoint| {
-        let names = names_on(endpoint);
-        Player::new(endpoint, names.clone(), case.sequence(&names).0)
-    };
+    let player = |endpoint| Player::new(endpoint, names_on(endpoint), case);
     let mut game = Game {
         case,
         pace,
@@ -158,6 +156,7 @@ fn names_on(endpoint: &Endpoint<'_>) -> Names {
         prefix: endpoint.broker.new_prefix() + "-",
         user: endpoint.broker.target.user.clone(),
         vhost: endpoint.broker.target.vhost.to_string_lossy().into_owned(),
+        made: Default::default(),
     }
 }
 

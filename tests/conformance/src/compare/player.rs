@@ -10,11 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use amqp_codec::{Method, queue, table};
 use futures_util::future::join_all;
 
+use super::case::Case;
 use super::client::{Client, Endpoint};
 use super::describe;
+use super::names::Names;
 use super::seen::{Counts, Role, Seen};
 use super::sequence::{
-    Action, Message, Mode, Name, Names, QueueType, Sequence, Settlement, Step, method, short,
+    Action, Message, Mode, Name, QueueType, Sequence, Settlement, Step, method, short,
 };
 use super::working::Held;
 use crate::record::Leftover;
@@ -87,7 +89,10 @@ pub(super) struct Player<'a> {
     pub(super) counts_consumers: bool,
     endpoint: &'a Endpoint<'a>,
     names: Names,
+    case: &'a Case,
     sequence: Sequence,
+    /// How many of the names that the broker has made were known when the sequence was generated.
+    made_names: usize,
     clients: Vec<Client<'a>>,
     /// The client of the last move.
     actor: usize,
@@ -100,12 +105,13 @@ pub(super) struct Player<'a> {
     /// The clients with the queues from which they may hold deliveries.
     readers: BTreeSet<(usize, usize)>,
     leftovers: BTreeSet<Leftover>,
-    /// A queue that needs no clean-up if the only reply to the last move has this role.
-    absent_after: Option<(Role, Name)>,
+    /// What needs no clean-up if the only reply to the last move has this role.
+    absent_after: Option<(Role, Leftover)>,
 }
 
 impl<'a> Player<'a> {
-    pub(super) fn new(endpoint: &'a Endpoint<'a>, names: Names, sequence: Sequence) -> Self {
+    pub(super) fn new(endpoint: &'a Endpoint<'a>, names: Names, case: &'a Case) -> Self {
+        let (sequence, _) = case.sequence(&names);
         let client = |(index, mode): (usize, &Mode)| {
             let name = match index + 1 == sequence.clients.len() {
                 true => "watcher".to_owned(),
@@ -120,7 +126,9 @@ impl<'a> Player<'a> {
             counts_consumers: true,
             endpoint,
             names,
+            case,
             sequence,
+            made_names: 0,
             actor: 0,
             declared: BTreeMap::new(),
             stage: Stage::Begun,
@@ -132,8 +140,13 @@ impl<'a> Player<'a> {
         }
     }
 
+    /// The steps can have names that the broker has made, so each new name renews them.
     pub(super) fn begin_step(&mut self) {
         self.stage = Stage::Begun;
+        let made_names = self.names.made.borrow().len();
+        if std::mem::replace(&mut self.made_names, made_names) != made_names {
+            (self.sequence, _) = self.case.sequence(&self.names);
+        }
     }
 
     pub(super) fn has_finished_step(&self) -> bool {
@@ -150,7 +163,7 @@ impl<'a> Player<'a> {
         if self.would_race(&by) {
             return None;
         } else if let Some(first) = self.must_precede(&by) {
-            return Some(first);
+            return Some(self.must_precede(&first).unwrap_or(first));
         }
         self.stage = to;
         Some(by)
@@ -225,8 +238,9 @@ impl<'a> Player<'a> {
             Action::Cancel { pick } => {
                 let (client, channel) =
                     channels.find(|(_, channel)| !channel.consumers.is_empty())?;
-                let mut tags = channel.consumers.keys();
-                Move::cancel(client, short(tags.nth(pick % tags.len())?))
+                let mut tags = Vec::from_iter(channel.consumers.keys());
+                tags.sort_by_key(|tag| channel.label(tag));
+                Move::cancel(client, short(tags[pick % tags.len()]))
             }
             &Action::Settle { pick, how } => {
                 let (client, channel) = channels.find(|(_, channel)| !channel.held().is_empty())?;
@@ -250,7 +264,7 @@ impl<'a> Player<'a> {
         let get = method!(basic::Get {
             queue: declare.queue.clone()
         });
-        Some(Move::new(self.sequence.queues[queue].home, get))
+        Some(Move::new(self.sequence.queues[queue].getter, get))
     }
 
     fn label(&self, declare: &queue::Declare<'_>) -> String {
@@ -285,21 +299,19 @@ impl<'a> Player<'a> {
     pub(super) async fn make(&mut self, next: Move) {
         (self.seen, self.actor) = (Seen::default(), next.client);
         match &next.method {
-            Method::QueueDeclare(declare) if !declare.passive && !declare.queue.is_empty() => {
-                let is_new = self
-                    .leftovers
-                    .insert(Leftover::Queue(declare.queue.clone()));
-                self.absent_after = is_new.then(|| (Role::Refusal, declare.queue.clone()));
+            Method::QueueDeclare(declare)
+                if !declare.passive && self.names.is_own(&declare.queue) =>
+            {
+                self.note_declared(Leftover::Queue(declare.queue.clone()));
                 if let Some(queue) = self.sequence.queue_named(&declare.queue) {
                     self.declared.entry(queue).or_insert(declare.clone());
                 }
             }
             Method::ExchangeDeclare(declare) if !declare.passive => {
-                self.leftovers
-                    .insert(Leftover::Exchange(declare.exchange.clone()));
+                self.note_declared(Leftover::Exchange(declare.exchange.clone()));
             }
             Method::QueueDelete(delete) => {
-                self.absent_after = Some((Role::Answer, delete.queue.clone()))
+                self.absent_after = Some((Role::Answer, Leftover::Queue(delete.queue.clone())))
             }
             _ => {}
         }
@@ -310,6 +322,11 @@ impl<'a> Player<'a> {
             Some(message) => client.publish(message, &mut self.seen).await,
             None => client.send(next.method, &mut self.seen).await,
         };
+    }
+
+    fn note_declared(&mut self, leftover: Leftover) {
+        let is_new = self.leftovers.insert(leftover.clone());
+        self.absent_after = is_new.then_some((Role::Refusal, leftover));
     }
 
     /// Asks the client that acted, then the queues, then all who may have got something from them.
@@ -352,8 +369,8 @@ impl<'a> Player<'a> {
     }
 
     pub(super) fn end_move(&mut self) {
-        // A broker that cannot handle a queue's name would refuse the clean-up too.
-        if let Some((role, queue)) = self.absent_after.take()
+        // A broker that cannot handle a name would refuse the clean-up too.
+        if let Some((role, leftover)) = self.absent_after.take()
             && let Some([event]) = self
                 .seen
                 .lanes
@@ -361,7 +378,7 @@ impl<'a> Player<'a> {
                 .map(Vec::as_slice)
             && event.role == role
         {
-            self.leftovers.remove(&Leftover::Queue(queue));
+            self.leftovers.remove(&leftover);
         }
 
         let (names, counts) = (&self.names, &self.seen.counts);

@@ -7,6 +7,9 @@ pub(super) use crate::shorthand::{method, short};
 
 pub(super) type Name = ShortStr<'static>;
 
+/// The queue name of direct reply-to.
+pub(super) const REPLY_QUEUE: Name = Name::from_static("amq.rabbitmq.reply-to");
+
 /// How a client sets up its channel, each time that it opens it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
@@ -67,6 +70,8 @@ pub(super) struct Queue {
     pub(super) name: Name,
     /// The client that declares it.
     pub(super) home: usize,
+    /// The client that gets a message from it, when a step has nothing to settle.
+    pub(super) getter: usize,
     /// The queue that sends its dead letters here. Two ways into a queue would race, so there is
     /// at most one source, and a queue that has one is not bound to the exchanges of the clients.
     pub(super) source: Option<usize>,
@@ -106,12 +111,15 @@ pub(super) struct Trial {
     pub(super) number: usize,
     /// The argument or field that has the value.
     pub(super) subject: &'static str,
+    /// Without these features, the whole trial is left out.
+    pub(super) features: &'static [&'static str],
 }
 
 impl Trial {
     /// Whether these moves, in words, have its value. A name or a type cannot be left out.
     pub(super) fn is_sent_in(self, moves: &[String]) -> bool {
-        ["name", "long-name", "exchange-type"].contains(&self.subject)
+        ["name", "long-name", "empty-name", "exchange-type"].contains(&self.subject)
+            || !self.features.is_empty()
             || moves.iter().any(|text| text.contains(self.subject))
     }
 }
@@ -165,34 +173,4 @@ pub(super) enum Settlement {
     Ack { multiple: bool },
     Nack { multiple: bool, requeue: bool },
     Reject { requeue: bool },
-}
-
-/// What differs between two brokers by necessity.
-#[derive(Debug, Clone)]
-pub(super) struct Names {
-    /// What the names of all queues and exchanges begin with.
-    pub(super) prefix: String,
-    pub(super) user: String,
-    pub(super) vhost: String,
-}
-
-impl Names {
-    /// A name that nobody else on the broker has.
-    pub(super) fn own(&self, name: &str) -> Name {
-        short(&format!("{}{name}", self.prefix))
-    }
-
-    /// Takes these names out of a text, and the random part of a name that the broker has made.
-    pub(super) fn hide(&self, text: &str) -> String {
-        let text = text
-            .replace(&self.prefix, "")
-            .replace(&format!("vhost '{}'", self.vhost), "vhost 'VHOST'")
-            .replace(&format!("'{}'", self.user), "'USER'");
-        let is_random = |char: char| char.is_ascii_alphanumeric() || "-_".contains(char);
-        let mut parts = text.split("amq.gen-");
-        let first = parts.next().unwrap_or_default().to_owned();
-        parts.fold(first, |text, part| {
-            text + "amq.gen" + part.trim_start_matches(is_random)
-        })
-    }
 }

@@ -6,7 +6,8 @@ use std::time::Duration;
 use amqp_codec::observer::{DeliveryState, Event, Observer, Side};
 use amqp_codec::{ContentHeader, Frame, Method, basic, channel, confirm, tx};
 
-use super::sequence::{Message, Mode};
+use super::names::Made;
+use super::sequence::{Message, Mode, Name};
 
 pub(super) const WORK: u16 = 1;
 
@@ -35,6 +36,8 @@ pub(super) struct Channel {
     pub(super) shares_limit: bool,
     /// All deliveries so far, by their tags.
     pub(super) received: BTreeMap<u64, Held>,
+    made_tags: Vec<String>,
+    awaits_queue_name: bool,
     observer: Observer,
     last_tag: u64,
 }
@@ -59,6 +62,7 @@ impl Channel {
 
     pub(super) fn sends(&mut self, method: &Method<'_>) {
         self.observe(Side::Client, method.clone());
+        self.awaits_queue_name = matches!(method, Method::QueueDeclare(declare) if declare.queue.is_empty() && !declare.passive);
         // A step waits for all its deliveries, so none crosses a settlement of tag 0. The observer
         // knows that only after a round trip.
         if matches!(method, Method::BasicAck(_) | Method::BasicNack(_)) {
@@ -105,24 +109,57 @@ impl Channel {
 
     /// Whether it has neither consumers nor deliveries.
     pub(super) fn is_idle(&self) -> bool {
-        self.consumers.is_empty() && self.observer.deliveries(WORK).next().is_none()
+        self.consumers.is_empty() && !self.has_deliveries()
     }
 
-    pub(super) fn lane(&self, client: &str, method: &Method<'_>) -> String {
-        let tag: String = match method {
-            Method::BasicDeliver(basic::Deliver { consumer_tag, .. })
-            | Method::BasicConsumeOk(basic::ConsumeOk { consumer_tag })
-            | Method::BasicCancel(basic::Cancel { consumer_tag, .. })
-            | Method::BasicCancelOk(basic::CancelOk { consumer_tag }) => String::from(consumer_tag),
-            _ => return client.to_owned(),
+    pub(super) fn has_deliveries(&self) -> bool {
+        self.observer.deliveries(WORK).next().is_some()
+    }
+
+    pub(super) fn lane(&self, client: &str, method: &Method<'static>) -> String {
+        let Some(tag) = consumer_tag(method).map(String::from) else {
+            return client.to_owned();
         };
-        let queue: &str = self.consumers.get(&tag).map_or("no queue", String::as_str);
-        format!("{client}'s consumer {tag} of {queue}")
+        let queue = self.consumers.get(&tag).map_or("no queue", String::as_str);
+        format!("{client}'s consumer {} of {queue}", self.label(&tag))
+    }
+
+    /// A tag that the broker has made gets a number, which is the same on both brokers.
+    pub(super) fn label(&self, tag: &str) -> String {
+        let index = self.made_tags.iter().position(|made| made == tag);
+        index.map_or(tag.to_owned(), |index| format!("amq.ctag{index}"))
+    }
+
+    /// The name that the broker has made, if the method answers a request without one.
+    pub(super) fn made_name<'m>(
+        &mut self,
+        method: &'m Method<'static>,
+    ) -> Option<(Made, &'m Name)> {
+        if let Method::QueueDeclareOk(ok) = method {
+            return self.awaits_queue_name.then_some((Made::Queue, &ok.queue));
+        }
+
+        let is_new = |tag: &&Name| !self.consumers.contains_key(&String::from(*tag));
+        let tag = consumer_tag(method).filter(is_new)?;
+        let queue = self.consumers.remove("")?;
+        self.consumers.insert(tag.into(), queue);
+        self.made_tags.push(tag.into());
+        Some((Made::Tag, tag))
     }
 
     /// Delivery tags are not compared, but each must follow the one before.
     pub(super) fn count(&mut self, tag: u64) -> String {
-        let last: u64 = std::mem::replace(&mut self.last_tag, tag);
+        let last = std::mem::replace(&mut self.last_tag, tag);
         format!("the last one plus {}", i128::from(tag) - i128::from(last))
+    }
+}
+
+fn consumer_tag<'m>(method: &'m Method<'static>) -> Option<&'m Name> {
+    match method {
+        Method::BasicDeliver(basic::Deliver { consumer_tag, .. })
+        | Method::BasicConsumeOk(basic::ConsumeOk { consumer_tag })
+        | Method::BasicCancel(basic::Cancel { consumer_tag, .. })
+        | Method::BasicCancelOk(basic::CancelOk { consumer_tag }) => Some(consumer_tag),
+        _ => None,
     }
 }

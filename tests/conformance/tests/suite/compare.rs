@@ -82,9 +82,9 @@ async fn each_kind_is_reduced_repeated_and_can_be_accepted() {
     assert_eq!(xml.matches("<failure ").count(), 2, "{xml}");
     let mut cases = xml.lines().filter(|line| line.contains("<testcase "));
     assert!(cases.all(|case| case.contains(" time=\"")), "{xml}");
-    // Three publishes; and a declaration, a publish and a consumer, perhaps with an exchange between.
+    // A declaration with three publishes, or with a publish and a consumer; perhaps an exchange too.
     let steps = |index: usize| found[index]["steps"].as_array().expect("a list").len();
-    assert!(steps(0) <= 4 && steps(1) <= 5, "{text}");
+    assert!(steps(0) <= 5 && steps(1) <= 5, "{text}");
 
     let (_, case) = found[1]["repeat"]
         .as_str()
@@ -148,7 +148,7 @@ async fn a_broker_without_queue_types_has_its_other_arguments_compared() {
         matches!(method, Method::QueueDeclare(declare) if declare.arguments.contains_key("x-queue-type"))
     }))
     .await;
-    let run = "--seed 0 --sequences 6 --only quorum,x-max-length,dead-letters --reduce-seconds 0";
+    let run = "--like 4.0 --seed 0 --sequences 3 --only quorum,x-max-length,dead-letters --reduce-seconds 0";
     let (status, text) = compare(&format!("amqp://{address} {run}")).await;
     assert!(
         status == 0
@@ -246,7 +246,7 @@ async fn only_what_is_really_left_is_named() {
     .await;
 
     let (_, text) = compare(&format!(
-        "amqp://{address} --seed 10 --sequences 1 --only= --reduce-seconds 0"
+        "amqp://{address} --seed 17 --sequences 1 --only= --reduce-seconds 0"
     ))
     .await;
     let (report, _) = text.split_once("\n\n").expect(&text);
@@ -317,4 +317,20 @@ async fn a_run_that_is_cut_short_says_why_and_cleans_up() {
         assert!(!text.contains("\n::error"), "{text}");
         assert!(expected == 3 || declared.lock().expect("no panic").is_empty());
     }
+}
+
+/// Each broker makes other names, and each gets its own ones back.
+#[tokio::test]
+async fn a_name_that_the_broker_has_made_is_sent_back_to_it() {
+    let (_broker, address) = behind(refusing(|method| {
+        matches!(method, Method::QueuePurge(purge) if purge.queue.as_bytes().starts_with(b"amq.gen-"))
+    }))
+    .await;
+    let options = "--like 4.0 --seed 52 --sequences 1 --only purge,server-named-queues";
+    let (status, text) = compare(&format!("amqp://{address} {options}")).await;
+    assert!(
+        status == 1 && text.contains(": 1 kind of difference"),
+        "{text}"
+    );
+    assert!(text.contains(r#"queue.purge queue="amq.gen""#), "{text}");
 }

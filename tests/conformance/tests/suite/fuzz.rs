@@ -25,7 +25,7 @@ pub(crate) async fn recorded(broker: &Broker) -> (SocketAddr, Arc<Mutex<Vec<Shor
     let names = Arc::clone(&declared);
     let records = fault(move || {
         let names = Arc::clone(&names);
-        // By channel, the queue of the last declaration, if that was noted.
+        // By channel, the name in the last declaration, if that was noted.
         let mut declaring = HashMap::new();
         move |passing, out: &mut Out| {
             let mut names = names.lock().expect("no panic");
@@ -40,7 +40,8 @@ pub(crate) async fn recorded(broker: &Broker) -> (SocketAddr, Arc<Mutex<Vec<Shor
                         declaring.insert(frame.channel, stays.then_some(declare.queue));
                     }
                     Some(Method::ExchangeDeclare(declare)) if !declare.passive => {
-                        names.push(declare.exchange)
+                        names.push(declare.exchange.clone());
+                        declaring.insert(frame.channel, Some(declare.exchange));
                     }
                     Some(Method::QueueDelete(delete)) => names.retain(|name| *name != delete.queue),
                     Some(Method::ExchangeDelete(delete)) => {
@@ -49,7 +50,7 @@ pub(crate) async fn recorded(broker: &Broker) -> (SocketAddr, Arc<Mutex<Vec<Shor
                     _ => {}
                 },
                 Passing::Server(unit) => {
-                    // A refused declaration makes no queue. `compare` declares on channel 1.
+                    // A refused declaration makes nothing. `compare` declares on channel 1.
                     let refused = match unit.frames[0].method() {
                         Some(Method::ChannelClose(close)) => {
                             (close.class_id, close.method_id, unit.channel)
@@ -59,9 +60,9 @@ pub(crate) async fn recorded(broker: &Broker) -> (SocketAddr, Arc<Mutex<Vec<Shor
                         }
                         _ => (0, 0, 0),
                     };
-                    if let (50, 10, channel) = refused
-                        && let Some(Some(queue)) = declaring.remove(&channel)
-                        && let Some(at) = names.iter().rposition(|name| *name == queue)
+                    if let (40 | 50, 10, channel) = refused
+                        && let Some(Some(refused)) = declaring.remove(&channel)
+                        && let Some(at) = names.iter().rposition(|name| *name == refused)
                     {
                         names.remove(at);
                     }

@@ -1,25 +1,33 @@
 //! Edge values in each argument, and in some fields. No value makes a timer end within a sequence.
 
-use amqp_codec::{Table, Value, queue};
+use amqp_codec::{Table, Value, queue, table};
 
 use super::super::sequence::QueueType::{self, Classic, Quorum, Stream};
 use super::super::sequence::{Message, Name, Trial, method, short};
+use super::dice::Chance::{Mostly, Never, Usually};
 use super::dice::set;
-use super::{Generator, HOUR};
+use super::{Generator, HOUR, pool};
 
-/// Which values are worth a try in an argument, beside those of another type.
+/// Which values an argument gets in turn. It gets the others of the pool by chance.
 #[derive(Clone, Copy)]
 enum Values {
     Count,
-    /// For a count of which some values harm the whole broker.
-    Numbers(&'static [i64]),
+    /// For a count whose values from the first to the second harm the whole broker.
+    CountExcept(i64, i64),
     Time,
     Flag,
     /// The name of an exchange or a queue. It gets the prefix.
     Own,
     Texts(&'static [&'static str]),
 }
-use Values::{Count, Flag, Numbers, Own, Texts, Time};
+use Values::{Count, CountExcept, Flag, Own, Texts, Time};
+
+/// In milliseconds, just above RabbitMQ's limit. A much longer timeout crashes a quorum queue.
+const TEN_YEARS: i64 = 315_360_000_001;
+/// How many values of the pool take their turn beside those of an argument's own sort.
+const STRAYS: usize = 5;
+/// With so many in each sequence, the shortest default run has the whole pool in bindings.
+const BINDINGS: u64 = 5;
 
 /// An argument, and the types of queues that may take it.
 type Argument = (&'static str, Values, &'static [QueueType]);
@@ -38,7 +46,7 @@ const OF_QUEUES: &[Argument] = &[
     ("x-expires", Time, BOTH),
     ("x-single-active-consumer", Flag, BOTH),
     // RabbitMQ takes seconds to make a queue with 255 priorities.
-    ("x-max-priority", Numbers(&[-1, 0, 1, 10, 256, 1 << 32]), &[Classic]),
+    ("x-max-priority", CountExcept(11, 255), &[Classic]),
     ("x-dead-letter-exchange", Own, BOTH),
     ("x-dead-letter-routing-key", Own, BOTH),
     ("x-dead-letter-strategy", Texts(&["at-least-once", "at_least_once", ""]), &[Quorum]),
@@ -56,7 +64,7 @@ const OF_QUEUES: &[Argument] = &[
     ("x-initial-cluster-size", Count, &[Stream]),
     ("x-max-age", Texts(&["2h", "2", "D", "", "0s", "-1h", " 1h", "1.5h", "h1"]), &[Stream]),
     // A stream of RabbitMQ hangs if its segments are smaller than their header.
-    ("x-stream-max-segment-size-bytes", Numbers(&[-1, 1000, 1 << 32, i64::MAX]), &[Stream]),
+    ("x-stream-max-segment-size-bytes", CountExcept(0, 999), &[Stream]),
     ("x-stream-filter-size-bytes", Count, &[Stream]),
     ("x-unknown", Flag, &[Classic]),
 ];
@@ -69,11 +77,14 @@ const OF_CONSUMERS: &[Argument] = &[
     ("x-stream-offset", Texts(&["First", "", "D", "0s", "1Y", "1"]), &[Stream]),
 ];
 
-#[rustfmt::skip]
-const EXPIRATIONS: &[&str] = &[
-    "", "-1", "-0", "1.5", " 1", "1 ", "+3600000", "03600000", "4294967296", "315360000001",
-    "99999999999999999999", "é",
-];
+fn expirations() -> Vec<String> {
+    let odd = ["", "-0", "1.5", " 1", "1 ", "+3600000", "03600000", "é"];
+    let mut numbers = pool::numbers::<i128>();
+    numbers.retain(|number| !(0..HOUR.into()).contains(number));
+    numbers.push(TEN_YEARS.into());
+    let numbers = numbers.into_iter().map(|number| number.to_string());
+    numbers.chain(odd.map(String::from)).collect()
+}
 
 impl Generator<'_> {
     /// `turn` counts the sequences of this theme.
@@ -85,60 +96,61 @@ impl Generator<'_> {
             self.try_consumer(argument, turn);
         }
         for _ in 0..3 {
-            self.try_name();
             self.try_property();
             self.try_exchange();
         }
+        let first = turn % self.pool.len() as u64 * BINDINGS;
+        (first..first + BINDINGS).for_each(|index| self.try_binding(index as usize));
+        self.try_names(turn);
     }
 
     /// Returns a name for what the trial declares.
-    fn begin_trial(&mut self, subject: &'static str) -> Name {
-        let number: usize = self.trial.map_or(0, |trial| trial.number + 1);
-        self.trial = Some(Trial { number, subject });
+    pub(super) fn begin_trial(&mut self, subject: &'static str) -> Name {
+        let number = self.trial.map_or(0, |trial| trial.number + 1);
+        self.trial = Some(Trial {
+            number,
+            subject,
+            features: &[],
+        });
         self.names.own(&format!("t{number}"))
     }
 
-    /// The values of this sort, and a few of other types.
+    /// The values of this sort, and a few others of the pool.
     fn values(&mut self, values: Values) -> Vec<Value<'static>> {
-        let numbers = |numbers: &[i64]| numbers.iter().copied().map(Value::from).collect();
-        let mut all: Vec<Value<'static>> = match values {
-            Count => numbers(&[-1, 0, 1, 2, 255, 256, u32::MAX.into(), 1 << 32, i64::MAX]),
-            Numbers(few) => numbers(few),
-            // The last is just above ten years. A much longer timeout crashes a quorum queue.
-            Time => numbers(&[-1, 0, HOUR.into(), 1 << 32, 315_360_000_001]),
+        let mut pool = self.pool.clone();
+        pool.retain(|value| match (values, value.as_i64()) {
+            (CountExcept(least, most), Some(number)) => !(least..=most).contains(&number),
+            (Time, Some(number)) => number <= 0 || (HOUR.into()..TEN_YEARS).contains(&number),
+            (Own, _) => !matches!(value, Value::LongStr(_)),
+            _ => true,
+        });
+
+        let integers = pool.iter().filter(|value| value.as_i64().is_some());
+        let mut all = match values {
+            Count | CountExcept(..) => Vec::from_iter(integers.cloned()),
+            Time => integers.cloned().chain([TEN_YEARS.into()]).collect(),
             Flag => vec![false.into(), 1.into(), "true".into()],
-            // Outside of a trial, a long name would make the kind of its difference hard to tell.
-            Own if self.trial.is_none() => Vec::new(),
-            Own => vec![String::from(&self.odd_name("other")).into()],
+            Own => vec![String::from(&self.names.own("other")).into()],
             Texts(texts) => texts.iter().copied().map(Value::from).collect(),
         };
-        all.push(String::from(&self.names.own("text")).into());
-        all.extend([true.into(), Value::I8(-1), Value::F64(1.5), Value::Void]);
+        all.extend((0..STRAYS).map(|_| self.dice.pick(&pool)));
         all
     }
 
     fn value(&mut self, values: Values) -> Value<'static> {
-        let all: Vec<Value<'static>> = self.values(values);
+        let all = self.values(values);
         self.dice.pick(&all)
     }
 
     /// Successive turns go through all values, so that a short run misses none.
     fn value_in_turn(&mut self, values: Values, turn: u64) -> Value<'static> {
-        let mut all: Vec<Value<'static>> = self.values(values);
+        let mut all = self.values(values);
         all.swap_remove((turn % all.len() as u64) as usize)
-    }
-
-    /// A name of up to 255 bytes. An error text that has a long one must be cut.
-    fn odd_name(&mut self, start: &str) -> Name {
-        let (latin, greek) = ("n".repeat(255), "ο".repeat(255));
-        let ends = ["ουρά", "ουρά", " a'b\"c", "/%2f~s", &latin, &greek];
-        let end: &str = self.dice.pick(&ends);
-        self.names.own(&format!("{start}{end}"))
     }
 
     /// The declaration with one thing changed. It may be equivalent, different or invalid.
     pub(super) fn changed(&mut self, declare: &queue::Declare<'static>) -> queue::Declare<'static> {
-        let mut declare: queue::Declare<'static> = declare.clone();
+        let mut declare = declare.clone();
         let keys: Vec<String> = declare
             .arguments
             .iter()
@@ -149,6 +161,7 @@ impl Generator<'_> {
             1 => declare.exclusive ^= true,
             2 => declare.auto_delete ^= true,
             3 | 4 if !keys.is_empty() => _ = declare.arguments.remove(self.dice.pick(&keys)),
+            5 => declare.arguments = pool::retype(&mut self.dice, &declare.arguments),
             _ => {
                 let (key, values, _) = self.dice.pick(OF_QUEUES);
                 set(&mut declare.arguments, key, self.value(values));
@@ -157,7 +170,7 @@ impl Generator<'_> {
         declare
     }
 
-    fn durable(&mut self, queue: &Name, types: &[QueueType]) -> queue::Declare<'static> {
+    pub(super) fn durable(&mut self, queue: &Name, types: &[QueueType]) -> queue::Declare<'static> {
         let mut arguments = Table::default();
         set(&mut arguments, "x-queue-type", self.dice.pick(types).name());
         queue::Declare {
@@ -170,7 +183,7 @@ impl Generator<'_> {
 
     /// Shows whether the queue still works, and deletes it.
     fn use_queue(&mut self, declare: queue::Declare<'static>, message: Message) {
-        self.publish(0, message);
+        self.publish(Never, message);
         if QueueType::of(&declare) != Stream {
             self.send(method!(basic::Get {
                 queue: declare.queue.clone(),
@@ -183,24 +196,25 @@ impl Generator<'_> {
     }
 
     fn try_queue(&mut self, (key, values, types): Argument, turn: u64) {
-        let queue: Name = self.begin_trial(key);
-        let types: &[QueueType] = if self.dice.percent(90) { types } else { ALL };
-        let mut declare: queue::Declare<'static> = self.durable(&queue, types);
-        let value: Value<'static> = self.value_in_turn(values, turn);
+        let queue = self.begin_trial(key);
+        let types = if self.dice.roll(Mostly) { types } else { ALL };
+        let mut declare = self.durable(&queue, types);
+        let value = self.value_in_turn(values, turn);
         set(&mut declare.arguments, key, value);
         self.send(declare.clone());
         self.use_queue(declare, self.plain_message(queue));
     }
 
     fn try_consumer(&mut self, (key, values, types): Argument, turn: u64) {
-        let queue: Name = self.begin_trial(key);
-        let declare: queue::Declare<'static> = self.durable(&queue, types);
+        let queue = self.begin_trial(key);
+        let declare = self.durable(&queue, types);
         let mut arguments = Table::default();
         set(&mut arguments, key, self.value_in_turn(values, turn));
+
         self.send(declare);
-        self.publish(0, self.plain_message(queue.clone()));
+        self.publish(Never, self.plain_message(queue.clone()));
         self.send(method!(basic::Qos { prefetch_count: 1 }));
-        let consumer_tag: Name = short("c");
+        let consumer_tag = short("c");
         self.send(method!(basic::Consume {
             queue: queue.clone(),
             consumer_tag,
@@ -210,39 +224,49 @@ impl Generator<'_> {
         self.send(method!(queue::Delete { queue }));
     }
 
-    fn try_name(&mut self) {
-        let name: Name = self.odd_name(&format!("n{}", self.sequence.steps.len()));
-        let is_long = name.len() > 100;
-        self.begin_trial(if is_long { "long-name" } else { "name" });
-        let declare: queue::Declare<'static> = self.durable(&name, &[Classic]);
-        match self.dice.below(6) {
-            0 | 1 => self.send(queue::Declare {
-                passive: true,
-                ..declare
-            }),
-            2 => self.send(method!(basic::Get { queue: name })),
-            3 => self.send(method!(exchange::Declare {
-                exchange: name,
-                passive: true
-            })),
-            _ => {
-                self.send(declare.clone());
-                self.use_queue(declare, self.plain_message(name));
-            }
+    /// Binds with a value of the pool, and publishes that value and its neighbour there.
+    fn try_binding(&mut self, index: usize) {
+        let own = self.begin_trial("own-value");
+        let [bound, other] = [index, index + 1]
+            .map(|index| table! { "own-value" => self.pool[index % self.pool.len()].clone() });
+        let (exchange, kind) = (own.clone(), short("headers"));
+        self.send(method!(exchange::Declare { exchange, kind }));
+        let declare = self.durable(&own, &[Classic]);
+        self.send(declare);
+
+        let (queue, exchange, arguments) = (own.clone(), own.clone(), bound.clone());
+        let bind = method!(queue::Bind {
+            queue,
+            exchange,
+            arguments
+        });
+        let (queue, exchange, arguments) = (own.clone(), own.clone(), bound.clone());
+        let unbind = method!(queue::Unbind {
+            queue,
+            exchange,
+            arguments
+        });
+        for (method, headers) in [(&bind, &bound), (&bind, &other), (&unbind, &bound)] {
+            self.send(method.clone());
+            let mut message = self.plain_message(Name::default());
+            (message.publish.exchange, message.publish.mandatory) = (own.clone(), true);
+            message.properties.headers = Some(headers.clone().into());
+            self.publish(Never, message);
         }
     }
 
     fn try_property(&mut self) {
         let others = ["delivery-mode", "user-id", "CC", "BCC"];
-        let subject: &str = self.dice.maybe(65, &others).unwrap_or("expiration");
-        let queue: Name = self.begin_trial(subject);
-        let declare: queue::Declare<'static> = self.durable(&queue, BOTH);
+        let subject = self.dice.maybe(Usually, &others).unwrap_or("expiration");
+        let queue = self.begin_trial(subject);
+        let declare = self.durable(&queue, BOTH);
         self.send(declare.clone());
-        let mut message: Message = self.plain_message(queue);
+
+        let mut message = self.plain_message(queue);
         let properties = &mut message.properties;
         match subject {
-            "expiration" => properties.expiration = Some(short(self.dice.pick(EXPIRATIONS))),
-            "delivery-mode" => properties.delivery_mode = Some(self.dice.pick(&[0, 3, 255])),
+            "expiration" => properties.expiration = Some(short(&self.dice.pick(&expirations()))),
+            "delivery-mode" => properties.delivery_mode = Some(self.dice.pick(&pool::numbers())),
             "user-id" => properties.user_id = Some(short(self.dice.pick(&["", "nobody"]))),
             key => {
                 let mut headers = Table::default();
@@ -255,14 +279,15 @@ impl Generator<'_> {
 
     fn try_exchange(&mut self) {
         let subjects = ["exchange-type", "alternate-exchange", "x-match"];
-        let subject: &str = self.dice.pick(&subjects);
-        let exchange: Name = self.begin_trial(subject);
+        let subject = self.dice.pick(&subjects);
+        let exchange = self.begin_trial(subject);
         let (mut kind, mut arguments) = ("headers", Table::default());
         match subject {
             "exchange-type" => kind = self.dice.pick(&["", "Direct", "x-unknown", "é"]),
             "x-match" => set(&mut arguments, subject, self.value(MATCHES)),
             _ => set(&mut arguments, subject, self.value(Own)),
         }
+
         self.send(method!(exchange::Declare {
             exchange: exchange.clone(),
             kind: short(kind),

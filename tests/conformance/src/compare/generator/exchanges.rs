@@ -1,8 +1,9 @@
 //! The exchanges of a sequence, and their bindings.
 
-use amqp_codec::{Method, Table, Value, exchange};
+use amqp_codec::{Method, Table, exchange};
 
 use super::super::sequence::{Action, Name, method, short};
+use super::dice::Chance::{Often, Rarely, Seldom, Sometimes, Usually};
 use super::{Generator, Theme};
 
 const TYPES: &[&str] = &["direct", "fanout", "topic", "topic", "headers"];
@@ -13,28 +14,32 @@ const PATTERNS: &[&str] = &[
 
 impl Generator<'_> {
     pub(super) fn set_up(&mut self) {
-        let count: usize = match self.theme {
+        let count = match self.theme {
             Theme::Routing => self.dice.pick(&[2, 3, 4]),
             _ => 1,
         };
         // Exchanges of one type share tables in a broker, and must still keep apart.
-        let shared_type: Option<&str> = self.dice.maybe(50, TYPES);
+        let shared_type = self.dice.maybe(Often, TYPES);
         for index in 0..count {
             let declare = self.new_exchange(self.names.own(&format!("x{index}")), shared_type);
             self.exchanges.push(declare.clone());
             self.send(declare);
         }
+
         for index in 0..self.plans.len() {
-            let exchange: Name = self.names.own(&format!("dead{index}"));
+            let exchange = self.names.own(&format!("dead{index}"));
             if matches!(&self.plans[index].dead_letters, Some((to, _)) if *to == exchange) {
-                let heeds_keys: bool = self.style.copies;
-                let kind: Name = short(if heeds_keys { "direct" } else { "fanout" });
+                let kind = short(self.dice.pick(match self.style.copies {
+                    true => &["direct", "topic"],
+                    false => &["fanout", "headers"],
+                }));
                 self.send(method!(exchange::Declare { exchange, kind }));
             }
         }
+
         for index in 0..self.plans.len() {
             self.turn_to(index);
-            self.send(self.declaration().clone());
+            self.declare_again();
             (0..count.min(2)).for_each(|_| self.bind_queue());
         }
     }
@@ -43,13 +48,13 @@ impl Generator<'_> {
         let mut arguments = Table::default();
         let others = ["x0", "x1", "x2"].map(|name| String::from(&self.names.own(name)));
         self.dice
-            .set(&mut arguments, "alternate-exchange", 25, &others);
+            .set(&mut arguments, "alternate-exchange", Sometimes, &others);
         exchange::Declare {
             exchange,
             kind: short(kind.unwrap_or(self.dice.pick(TYPES))),
-            durable: self.dice.percent(50),
-            auto_delete: self.dice.percent(8),
-            internal: self.dice.percent(3),
+            durable: self.dice.roll(Often),
+            auto_delete: self.dice.roll(Seldom),
+            internal: self.dice.roll(Rarely),
             arguments,
             ..Default::default()
         }
@@ -67,18 +72,19 @@ impl Generator<'_> {
 
     /// An exchange, a binding key and arguments. Only a headers exchange should heed those.
     fn binding(&mut self) -> (Name, Name, Table<'static>) {
-        let exchange: exchange::Declare<'static> = self.dice.pick(&self.exchanges);
+        let exchange = self.dice.pick(&self.exchanges);
         let mut arguments = Table::default();
-        if exchange.kind == "headers" || self.dice.percent(15) {
+        if exchange.kind == "headers" || self.dice.roll(Seldom) {
             let matches = ["all", "any", "any", "all-with-x", "any-with-x"];
-            let values = [1.into(), 2.into(), Value::I64(1), "1".into(), Value::Void];
-            self.dice.set(&mut arguments, "x-match", 70, &matches);
-            self.dice.set(&mut arguments, "h", 70, &values);
-            self.dice.set(&mut arguments, "i", 25, &[true]);
-            self.dice.set(&mut arguments, "x-own", 25, &["text"]);
+            let values = &self.style.routed_values;
+            self.dice.set(&mut arguments, "x-match", Usually, &matches);
+            self.dice.set(&mut arguments, "h", Usually, values);
+            self.dice.set(&mut arguments, "i", Sometimes, &[true]);
+            self.dice.set(&mut arguments, "x-own", Sometimes, &["text"]);
         }
-        let key: Name = match exchange.kind.as_bytes() {
-            _ if self.style.copies && self.dice.percent(50) => self.copy_key(),
+
+        let key = match exchange.kind.as_bytes() {
+            _ if self.style.copies && self.dice.roll(Often) => self.copy_key(),
             b"topic" => short(self.dice.pick(PATTERNS)),
             _ => self.routing_key(),
         };
@@ -87,7 +93,7 @@ impl Generator<'_> {
 
     /// Binds the queue to the exchange of its dead letters, or else to one of the clients.
     pub(super) fn bind_queue(&mut self) {
-        let queue: Name = self.name();
+        let queue = self.name();
         let Some(source) = self.sequence.queues[self.queue].source else {
             let (exchange, routing_key, arguments) = self.binding();
             return self.send(method!(queue::Bind {
@@ -97,11 +103,12 @@ impl Generator<'_> {
                 arguments
             }));
         };
-        let way: Option<(Name, Option<Name>)> = self.plans[source].dead_letters.clone();
+        let way = self.plans[source].dead_letters.clone();
         let Some((exchange, key)) = way.filter(|(exchange, _)| !exchange.is_empty()) else {
             return;
         };
-        let mut keys: Vec<Name> = vec![key.unwrap_or(self.sequence.queues[source].name.clone())];
+
+        let mut keys = vec![key.unwrap_or(self.sequence.queues[source].name.clone())];
         if self.style.copies {
             keys.truncate(self.dice.pick(&[0, 1, 1]));
             keys.push(self.copy_key());
@@ -120,9 +127,10 @@ impl Generator<'_> {
     pub(super) fn rebind(&mut self) {
         if self.sequence.queues[self.queue].source.is_some() {
             return;
-        } else if self.dice.percent(55) {
+        } else if self.dice.roll(Usually) {
             return self.bind_queue();
         }
+
         let is_open = |name: &Name| self.exchanges.iter().any(|known| known.exchange == *name);
         let steps = self.sequence.steps.iter();
         let unbinds: Vec<Method<'static>> = steps
@@ -144,8 +152,9 @@ impl Generator<'_> {
                 _ => None,
             })
             .collect();
+
         let (queue, (exchange, routing_key, arguments)) = (self.name(), self.binding());
-        let unbind = match unbinds.is_empty() || self.dice.percent(25) {
+        let unbind = match unbinds.is_empty() || self.dice.roll(Sometimes) {
             true => method!(queue::Unbind {
                 queue,
                 exchange,
@@ -158,10 +167,10 @@ impl Generator<'_> {
     }
 
     pub(super) fn change_exchange(&mut self) {
-        let index: usize = self.dice.below(self.exchanges.len());
-        let exchange: Name = self.exchanges[index].exchange.clone();
-        let other: exchange::Declare<'static> = self.new_exchange(exchange.clone(), None);
-        let flag = self.dice.percent(30);
+        let index = self.dice.below(self.exchanges.len());
+        let exchange = self.exchanges[index].exchange.clone();
+        let other = self.new_exchange(exchange.clone(), None);
+        let flag = self.dice.roll(Sometimes);
         match self.dice.below(6) {
             0 => self.send(exchange::Declare {
                 passive: flag,

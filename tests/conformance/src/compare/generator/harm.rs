@@ -46,7 +46,8 @@ fn declarations(step: &Step) -> impl Iterator<Item = &queue::Declare<'static>> {
 mod tests {
     use super::super::super::case::Case;
     use super::super::super::features::{self, QueueTypes};
-    use super::super::super::sequence::Names;
+    use super::super::super::names::Names;
+    use super::super::dice::Chance::{Always, Mostly};
     use super::super::dice::Dice;
     use super::*;
 
@@ -125,21 +126,20 @@ mod tests {
     fn no_sequence_has_a_harmful_shape() {
         let names = Names {
             prefix: "p-".into(),
-            user: "guest".into(),
-            vhost: "/".into(),
+            ..Names::default()
         };
         let (mut with_decimals, mut with_dead_letter_streams) = (0, 0);
         for seed in [37526, 3558, 9531, 25954, 29309].into_iter().chain(0..1500) {
             let mut dice = Dice::new(seed);
             let share = if seed < 1500 {
-                dice.pick(&[100, 100, 80])
+                dice.pick(&[Always, Always, Mostly])
             } else {
-                100
+                Always
             };
             let case = Case {
                 seed,
                 steps: None,
-                features: features::all().filter(|_| dice.percent(share)).collect(),
+                features: features::all().filter(|_| dice.roll(share)).collect(),
                 queue_types: QueueTypes::Named,
             };
 

@@ -1,88 +1,116 @@
 //! The messages of a sequence. The body of each begins with the number of its step: `m17`.
 
 use amqp_codec::basic::{self, Properties};
-use amqp_codec::{Array, Decimal, LongStr, Table, Value, table};
+use amqp_codec::{Array, Table, Value};
 
 use super::super::sequence::{Action, Message, Name, short};
+use super::dice::Chance::{self, Always, Mostly, Never, Often, Rarely, Seldom, Sometimes, Usually};
 use super::dice::{Dice, set};
 use super::queues::ROOMY;
-use super::{Generator, HOUR, Theme};
+use super::{Generator, HOUR, Theme, pool};
+
+/// A body of this length takes more than one frame.
+const LARGE_BODY: usize = 140_000;
+/// A sequence that has decimals makes up for those that have none.
+const DECIMAL_WEIGHT: usize = 6;
 
 /// What the messages of one sequence may have.
 pub(super) struct Style {
-    pub(super) priorities: bool,
+    /// Empty if its messages have none.
+    pub(super) priorities: Vec<u8>,
     expirations: bool,
     /// The headers `CC` and `BCC`.
     pub(super) copies: bool,
     /// Every property, and every type of value.
     is_rich: bool,
-    /// Few sequences have them, because they end a sequence with a stream of RabbitMQ.
-    decimals: bool,
+    /// The pool. It seldom has decimals, because they end a sequence with a stream of RabbitMQ.
+    values: Vec<Value<'static>>,
+    /// The values of the header `h`, in messages and bindings. They are few, so that they match.
+    pub(super) routed_values: Vec<Value<'static>>,
 }
 
 impl Style {
-    pub(super) fn new(dice: &mut Dice, theme: Theme) -> Self {
-        let is_rich = theme == Theme::Content;
+    pub(super) fn new(dice: &mut Dice, theme: Theme, pool: &[Value<'static>]) -> Self {
+        let (priorities, copies) = match theme {
+            Theme::Queues => (Usually, Sometimes),
+            Theme::DeadLetters => (Sometimes, Often),
+            _ => (Sometimes, Sometimes),
+        };
+        let is_rich = theme == Theme::Content || dice.roll(Seldom);
+        let is_decimal = |value: &Value<'_>| matches!(value, Value::Decimal(_));
+        let (decimals, mut values): (Vec<_>, Vec<_>) = pool.iter().cloned().partition(is_decimal);
+        if dice.roll(Sometimes) {
+            values.extend(decimals.into_iter().cycle().take(DECIMAL_WEIGHT));
+        }
+
         Self {
-            priorities: is_rich || dice.percent(if theme == Theme::Queues { 60 } else { 20 }),
-            expirations: is_rich || dice.percent(25),
-            copies: dice.percent(if theme == Theme::DeadLetters { 45 } else { 30 }),
-            decimals: dice.percent(25),
+            priorities: match is_rich || dice.roll(priorities) {
+                true => vec![0, 1, 4, 5, 9, 40, dice.pick(&pool::numbers())],
+                false => Vec::new(),
+            },
+            expirations: is_rich || dice.roll(Sometimes),
+            copies: dice.roll(copies),
             is_rich,
+            routed_values: vec![
+                1.into(),
+                Value::I64(1),
+                dice.pick(&values),
+                dice.pick(&values),
+            ],
+            values,
         }
     }
 }
 
 impl Generator<'_> {
-    pub(super) fn publish(&mut self, chance: usize, message: Message) {
-        self.push(chance, Action::Publish(Box::new(message)));
+    pub(super) fn publish(&mut self, declares: Chance, message: Message) {
+        self.push(declares, Action::Publish(Box::new(message)));
     }
 
     pub(super) fn publish_some(&mut self) {
-        for _ in 0..=self.dice.below(3) {
-            let mut message: Message = self.message();
-            let through_exchange: usize = if self.theme == Theme::Routing { 95 } else { 20 };
-            if self.dice.percent(1) {
-                message.publish.exchange = self.names.own("missing");
-            } else if self.dice.percent(through_exchange) {
-                message.publish.exchange = self.dice.pick(&self.exchanges).exchange;
-                message.publish.routing_key = self.routing_key();
-            }
-            match self.dice.below(if self.style.is_rich { 20 } else { 200 }) {
-                0 => message.body.clear(),
-                // More than one frame.
-                1 => message.body.resize(140_000, b'.'),
-                _ => message
-                    .body
-                    .extend(self.dice.pick(&["", "", "", "......"]).bytes()),
-            }
-            self.publish(80, message);
+        (0..=self.dice.below(3)).for_each(|_| self.publish_one());
+    }
+
+    pub(super) fn publish_one(&mut self) {
+        let mut message = self.message();
+        if (self.dice).roll(self.chance_in(&[Theme::Routing], Mostly, Sometimes)) {
+            let missing = self.dice.maybe(Rarely, &[self.names.own("missing")]);
+            message.publish.exchange = missing.unwrap_or(self.dice.pick(&self.exchanges).exchange);
+            message.publish.routing_key = self.routing_key();
         }
+
+        let odd_size = if self.style.is_rich { Seldom } else { Rarely };
+        match self.dice.maybe(odd_size, &[0, LARGE_BODY]) {
+            Some(size) => message.body.resize(size, b'.'),
+            None if self.dice.roll(Sometimes) => message.body.extend(b"......"),
+            None => {}
+        }
+        self.publish(Mostly, message);
     }
 
     /// One key for every exchange. A binding must count only for its own.
     pub(super) fn publish_to_each(&mut self) {
-        let key: Name = short(self.dice.pick(&["", "", "a"]));
+        let key = short(self.dice.pick(&["", "", "a"]));
         for exchange in self.exchanges.clone() {
-            let mut message: Message = self.plain_message(key.clone());
+            let mut message = self.plain_message(key.clone());
             message.publish.exchange = exchange.exchange;
-            self.publish(0, message);
+            self.publish(Never, message);
         }
     }
 
     /// Small messages, and then one that needs the room of several.
     pub(super) fn overfill(&mut self) {
         for tenths in [2, 2, 9] {
-            let mut message: Message = self.message();
+            let mut message = self.message();
             if self.declaration().arguments.get_i64("x-max-length-bytes") == Some(ROOMY.into()) {
                 message.body.resize(tenths * ROOMY as usize / 10, b'.');
             }
-            self.publish(100, message);
+            self.publish(Always, message);
         }
     }
 
     pub(super) fn republish(&mut self) {
-        self.push(100, Action::Republish { queue: self.name() });
+        self.push(Always, Action::Republish { queue: self.name() });
     }
 
     /// A message without properties, for the default exchange.
@@ -98,25 +126,23 @@ impl Generator<'_> {
     }
 
     fn message(&mut self) -> Message {
-        let mut message: Message = self.plain_message(self.name());
-        message.publish.mandatory = self.dice.percent(30);
-        let headers: Table<'static> = self.headers();
-        // A timer would race with the other publishes of a commit.
-        let shortest: i32 = if self.has_transactions() { HOUR } else { 0 };
+        let mut message = self.plain_message(self.name());
+        message.publish.mandatory = self.dice.roll(Sometimes);
+        let headers = self.headers();
+
         let (dice, properties) = (&mut self.dice, &mut message.properties);
-        properties.headers = (!headers.is_empty() || dice.percent(5)).then(|| headers.into());
-        properties.delivery_mode = dice.maybe(50, &[1, 2, 2]);
-        if self.style.priorities {
-            properties.priority = dice.maybe(70, &[0, 1, 4, 5, 9, 40]);
+        properties.headers = (!headers.is_empty() || dice.roll(Rarely)).then(|| headers.into());
+        properties.delivery_mode = dice.maybe(Often, &[1, 2, 2]);
+        if !self.style.priorities.is_empty() {
+            properties.priority = dice.maybe(Usually, &self.style.priorities);
         }
         if self.style.expirations {
-            properties.expiration = dice
-                .maybe(25, &[shortest, HOUR])
-                .map(|time| short(&time.to_string()));
+            let times = [0, HOUR].map(|time| short(&time.to_string()));
+            properties.expiration = dice.maybe(Sometimes, &times);
         }
         if self.style.is_rich {
             add_properties(dice, properties);
-            properties.user_id = dice.maybe(20, &[short(&self.names.user)]);
+            properties.user_id = dice.maybe(Sometimes, &[short(&self.names.user)]);
         }
         message
     }
@@ -125,29 +151,29 @@ impl Generator<'_> {
     fn copy_address(&mut self) -> Name {
         let mut queues = self.sequence.queues.iter();
         let has_dead_letters = queues.any(|queue| queue.source.is_some());
-        match has_dead_letters || self.dice.percent(50) {
+        match has_dead_letters || self.dice.roll(Often) {
             true => self.copy_key(),
             false => self.dice.pick(&self.sequence.queues).name,
         }
     }
 
     fn headers(&mut self) -> Table<'static> {
-        let mut headers = Table::default();
-        let chance: usize = if self.theme == Theme::Routing { 60 } else { 20 };
-        self.dice.set(&mut headers, "h", chance, &[1, 2]);
-        self.dice.set(&mut headers, "i", chance / 2, &[true, false]);
-        self.dice.set(&mut headers, "x-own", chance / 2, &["text"]);
+        let first = self.chance_in(&[Theme::Routing], Usually, Sometimes);
+        let further = self.chance_in(&[Theme::Routing], Sometimes, Seldom);
+        let (dice, mut headers) = (&mut self.dice, Table::default());
+        dice.set(&mut headers, "h", first, &self.style.routed_values);
+        dice.set(&mut headers, "i", further, &[true, false]);
+        dice.set(&mut headers, "x-own", further, &["text"]);
+
         for key in ["CC", "BCC"] {
-            if self.style.copies && self.dice.percent(45) {
+            if self.style.copies && self.dice.roll(Often) {
                 let keys = (0..=self.dice.below(2)).map(|_| String::from(&self.copy_address()));
                 set(&mut headers, key, keys.collect::<Array<'_>>());
             }
         }
         if self.style.is_rich {
-            let mut values: Vec<Value<'static>> = values();
-            values.retain(|value| self.style.decimals || !matches!(value, Value::Decimal(_)));
             for key in ["own-a", "own-b", "own-é", "x-own-a"] {
-                self.dice.set(&mut headers, key, 60, &values);
+                (self.dice).set(&mut headers, key, Usually, &self.style.values);
             }
         }
         headers
@@ -155,45 +181,10 @@ impl Generator<'_> {
 }
 
 fn add_properties(dice: &mut Dice, properties: &mut Properties<'static>) {
-    let long: String = "t".repeat(255);
-    let uuid: &str = "123e4567-e89b-12d3-a456-426614174000";
-    let texts: [Name; 6] = ["text", "", "ünï", "12345", uuid, &long].map(short);
+    let (long, uuid) = ("t".repeat(255), "123e4567-e89b-12d3-a456-426614174000");
+    let texts = ["text", "", "ünï", "12345", uuid, &long].map(short);
     for property in Message::free_texts(properties) {
-        *property = dice.maybe(30, &texts);
+        *property = dice.maybe(Sometimes, &texts);
     }
-    properties.timestamp = dice.maybe(30, &[0, 1_000_000, 1 << 33]);
-}
-
-/// Each type of value, and texts that a conversion may take for something else.
-fn values() -> Vec<Value<'static>> {
-    let not_text: LongStr<'static> = vec![0xff_u8, 0, 0xfe].into();
-    vec![
-        true.into(),
-        Value::I8(-1),
-        Value::U8(255),
-        Value::I16(i16::MIN),
-        Value::U16(u16::MAX),
-        Value::I32(i32::MIN),
-        Value::U32(u32::MAX),
-        Value::I64(i64::MIN),
-        Value::F32(1.5),
-        Value::F64(-0.1),
-        Value::Decimal(Decimal {
-            scale: 2,
-            value: 1234,
-        }),
-        Value::Timestamp(1_000_000),
-        Value::Void,
-        "".into(),
-        "ünï".into(),
-        "t".repeat(256).into(),
-        "t".repeat(300).into(),
-        "é".repeat(2000).into(),
-        Value::LongStr(not_text.clone()),
-        Value::Bytes(not_text),
-        Array::default().into(),
-        Array::from([Value::from(1), "a".into()]).into(),
-        Table::default().into(),
-        table! { "k" => true, "n" => table! { "t" => "a" } }.into(),
-    ]
+    properties.timestamp = dice.maybe(Often, &pool::numbers());
 }

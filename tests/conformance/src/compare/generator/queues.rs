@@ -3,8 +3,9 @@
 use amqp_codec::{Table, queue};
 
 use super::super::sequence::{Name, Queue, QueueType};
+use super::dice::Chance::{Always, Mostly, Often, Rarely, Seldom, Sometimes, Usually};
 use super::dice::{Dice, set};
-use super::{Generator, HOUR, Theme};
+use super::{DECLARER, GETTER, Generator, HOUR, Theme, pool};
 
 /// A limit in bytes beside which the properties of a message hardly count. Brokers differ in that.
 pub(super) const ROOMY: i32 = 10_000;
@@ -23,28 +24,32 @@ pub(super) struct Plan {
 impl Generator<'_> {
     /// Each queue picks the source of its dead letters. That makes chains, rings and forks.
     pub(super) fn plan_queues(&mut self) {
-        let (count, chance): (usize, usize) = match self.theme {
-            Theme::DeadLetters => (self.dice.pick(&[2, 2, 3, 3, 4]), 90),
-            Theme::Routing => (3, 10),
-            Theme::Reuse => (self.dice.pick(&[1, 1, 2]), 20),
-            Theme::Content => (3, 50),
-            _ => (self.dice.pick(&[1, 1, 2, 2, 3]), 50),
+        let (count, has_source) = match self.theme {
+            Theme::DeadLetters => (self.dice.pick(&[2, 2, 3, 3, 4]), Mostly),
+            Theme::Routing => (3, Seldom),
+            Theme::Reuse => (self.dice.pick(&[1, 1, 2]), Sometimes),
+            Theme::Content => (3, Usually),
+            _ => (self.dice.pick(&[1, 1, 2, 2, 3]), Often),
         };
         for index in 0..count {
-            let source: Option<usize> = match index {
-                0 => self.dice.maybe(chance / 2, &[count - 1, 1 % count, 0]),
-                _ => self
-                    .dice
-                    .maybe(chance, &[index - 1, index - 1, index / 2, 0]),
+            let sources = match index {
+                0 => [Some(count - 1), Some(1 % count), Some(0), None, None, None].to_vec(),
+                _ => [index - 1, index - 1, index / 2, 0].map(Some).to_vec(),
+            };
+            let (home, getter) = match self.dice.below(self.workers()) {
+                _ if self.has_roles() => (DECLARER, GETTER),
+                client => (client, client),
             };
             self.sequence.queues.push(Queue {
                 name: self.names.own(&format!("q{index}")),
-                home: self.dice.below(self.sequence.clients.len() - 1),
-                source,
+                home,
+                getter,
+                source: self.dice.maybe(has_source, &sources).flatten(),
             });
         }
+
         for index in 0..count {
-            let dead_letters: Option<(Name, Option<Name>)> = self.dead_letters_of(index);
+            let dead_letters = self.dead_letters_of(index);
             let declare = self.new_declaration(index, dead_letters.clone());
             self.plans.push(Plan {
                 declare,
@@ -61,7 +66,7 @@ impl Generator<'_> {
     }
 
     pub(super) fn targets_of(&self, source: usize) -> Vec<usize> {
-        let queues: &[Queue] = &self.sequence.queues;
+        let queues = &self.sequence.queues;
         (0..queues.len())
             .filter(|&target| queues[target].source == Some(source))
             .collect()
@@ -69,13 +74,15 @@ impl Generator<'_> {
 
     fn dead_letters_of(&mut self, source: usize) -> Option<(Name, Option<Name>)> {
         match self.targets_of(source)[..] {
-            [] => self.dice.maybe(15, &[(self.names.own("missing"), None)]),
-            [target] if self.dice.percent(35) => Some((
+            [] => self
+                .dice
+                .maybe(Seldom, &[(self.names.own("missing"), None)]),
+            [target] if self.dice.roll(Often) => Some((
                 Name::default(),
                 Some(self.sequence.queues[target].name.clone()),
             )),
             _ => {
-                let key: Option<Name> = self.dice.maybe(30, &[self.names.own("k0")]);
+                let key = self.dice.maybe(Sometimes, &[self.names.own("k0")]);
                 Some((self.names.own(&format!("dead{source}")), key))
             }
         }
@@ -87,71 +94,92 @@ impl Generator<'_> {
         dead_letters: Option<(Name, Option<Name>)>,
     ) -> queue::Declare<'static> {
         use QueueType::{Classic, Quorum, Stream};
-        let queue_type: QueueType = self.dice.pick(match self.theme {
+        let queue_type = self.dice.pick(match self.theme {
             Theme::Routing => &[Classic, Classic, Classic, Classic, Classic, Quorum, Stream],
             _ if !self.targets_of(index).is_empty() => &[Classic, Quorum],
             Theme::DeadLetters => &[Classic, Quorum, Stream],
             Theme::Content => &[Classic, Quorum, Stream, Stream],
             _ => &[Classic, Classic, Classic, Quorum, Quorum, Stream],
         });
+
         let mut arguments = Table::default();
-        if queue_type != Classic || self.dice.percent(50) {
+        if queue_type != Classic || self.dice.roll(Often) {
             set(&mut arguments, "x-queue-type", queue_type.name());
         }
-        if self.dice.percent(match self.theme {
-            Theme::Queues | Theme::Transactions => 100,
-            _ => 30,
-        }) {
+        let features = self.chance_in(&[Theme::Queues, Theme::Transactions], Always, Often);
+        if self.dice.roll(features) {
             add_features(&mut self.dice, queue_type, &mut arguments);
         }
         if let Some((exchange, key)) = dead_letters.filter(|_| queue_type != Stream) {
-            let table: &mut Table<'static> = &mut arguments;
+            let table = &mut arguments;
             add_cause_of_death(&mut self.dice, queue_type, table);
             set(table, "x-dead-letter-exchange", String::from(&exchange));
             if let Some(key) = key {
                 set(table, "x-dead-letter-routing-key", String::from(&key));
             }
         }
-        if self.theme == Theme::Routing && queue_type != Stream && self.dice.percent(25) {
+        if self.theme == Theme::Routing && queue_type != Stream && self.dice.roll(Sometimes) {
             // One of the queues that a message reaches is full.
             set(&mut arguments, "x-max-length", self.dice.pick(&[0, 1]));
             self.dice
-                .set(&mut arguments, "x-overflow", 80, &["reject-publish"]);
+                .set(&mut arguments, "x-overflow", Mostly, &["reject-publish"]);
         }
-        if queue_type == Quorum && self.style.priorities && arguments.contains_key("x-message-ttl")
-        {
-            // Messages that come at once may expire in their order, or by priority.
-            set(&mut arguments, "x-message-ttl", HOUR);
+        if queue_type == Quorum {
+            self.remove_conflicts(index, &mut arguments);
         }
-        // A queue must not vanish before a commit.
-        let may_vanish = queue_type == Classic && !self.has_transactions();
+        if self.dice.roll(Sometimes) {
+            arguments = pool::retype(&mut self.dice, &arguments);
+        }
+
         queue::Declare {
             queue: self.sequence.queues[index].name.clone(),
-            durable: queue_type != Classic || self.dice.percent(70),
-            exclusive: may_vanish && self.dice.percent(6),
-            auto_delete: may_vanish && self.dice.percent(8),
-            arguments: without_conflicts(queue_type, arguments),
+            durable: queue_type != Classic || self.dice.roll(Usually),
+            exclusive: queue_type == Classic && !self.has_roles() && self.dice.roll(Seldom),
+            auto_delete: queue_type == Classic && self.dice.roll(Seldom),
+            arguments,
             ..Default::default()
         }
     }
 
+    /// Takes those arguments from a quorum queue that a timer would make harmful or unpredictable.
+    fn remove_conflicts(&self, index: usize, arguments: &mut Table<'static>) {
+        // RabbitMQ 4.3 spins for ever when it must drop the head, and has only delayed messages.
+        let mut keys = arguments.iter().map(|(key, _)| key);
+        let may_hang = keys.any(|key| key.as_bytes().starts_with(b"x-delayed-retry"));
+        // Messages that come at once may expire in their order, by priority, or be dropped first.
+        // Only their dead letters show which.
+        let may_race =
+            arguments.get_i64("x-message-ttl") == Some(0) && !self.targets_of(index).is_empty();
+
+        if may_race && !self.style.priorities.is_empty() {
+            set(arguments, "x-message-ttl", HOUR);
+        }
+        if may_hang || may_race {
+            arguments.remove("x-max-length");
+            arguments.remove("x-max-length-bytes");
+        }
+    }
+
     fn choose_strategy(&mut self, source: usize) {
-        let declare: &mut queue::Declare<'static> = &mut self.plans[source].declare;
-        if QueueType::of(declare) != QueueType::Quorum || self.dice.percent(70) {
+        let declare = &mut self.plans[source].declare;
+        if QueueType::of(declare) != QueueType::Quorum || self.dice.roll(Usually) {
             return;
         }
-        let table: &mut Table<'static> = &mut declare.arguments;
-        if self.dice.percent(33) {
+
+        let table = &mut declare.arguments;
+        if self.dice.roll(Sometimes) {
             return set(table, "x-dead-letter-strategy", "at-most-once");
         }
         set(table, "x-dead-letter-strategy", "at-least-once");
-        self.dice.set(table, "x-overflow", 80, &["reject-publish"]);
+        self.dice
+            .set(table, "x-overflow", Mostly, &["reject-publish"]);
+
         for target in self.targets_of(source) {
             self.plans[target].stays = true;
         }
         for Plan { declare, .. } in self.plans.iter_mut().filter(|plan| plan.stays) {
             (declare.exclusive, declare.auto_delete) = (false, false);
-            let overflow: Option<&str> = declare.arguments.get_str("x-overflow");
+            let overflow = declare.arguments.get_str("x-overflow");
             if overflow.is_some_and(|how| how != "drop-head") {
                 declare.arguments.remove("x-max-length");
                 declare.arguments.remove("x-max-length-bytes");
@@ -162,39 +190,51 @@ impl Generator<'_> {
 
 fn add_features(dice: &mut Dice, queue_type: QueueType, table: &mut Table<'static>) {
     if queue_type == QueueType::Stream {
-        dice.set(table, "x-max-length-bytes", 20, &[10, 1_000_000]);
-        dice.set(table, "x-max-age", 20, &["1h", "7D"]);
-        dice.set(table, "x-stream-max-segment-size-bytes", 10, &[10_000_000]);
-        dice.set(table, "x-initial-cluster-size", 10, &[1, 3]);
+        dice.set(table, "x-max-length-bytes", Sometimes, &[10, 1_000_000]);
+        dice.set(table, "x-max-age", Sometimes, &["1h", "7D"]);
+        dice.set(
+            table,
+            "x-stream-max-segment-size-bytes",
+            Seldom,
+            &[10_000_000],
+        );
+        dice.set(table, "x-initial-cluster-size", Seldom, &[1, 3]);
         return;
     }
+
     let overflows = [
         "drop-head",
         "reject-publish",
         "reject-publish",
         "reject-publish-dlx",
     ];
-    dice.set(table, "x-max-length", 30, &[0, 1, 2, 2, 3, 3, 5]);
-    dice.set(table, "x-max-length-bytes", 15, &[0, 8, 15, 30, ROOMY]);
-    dice.set(table, "x-overflow", 45, &overflows);
-    dice.set(table, "x-message-ttl", 12, &[0, HOUR, HOUR]);
-    dice.set(table, "x-expires", 5, &[HOUR]);
-    dice.set(table, "x-single-active-consumer", 20, &[true, true, false]);
+    dice.set(table, "x-max-length", Sometimes, &[0, 1, 2, 2, 3, 3, 5]);
+    dice.set(table, "x-max-length-bytes", Seldom, &[0, 8, 15, 30, ROOMY]);
+    dice.set(table, "x-overflow", Often, &overflows);
+    dice.set(table, "x-message-ttl", Seldom, &[0, HOUR, HOUR]);
+    dice.set(table, "x-expires", Seldom, &[HOUR]);
+    dice.set(
+        table,
+        "x-single-active-consumer",
+        Sometimes,
+        &[true, true, false],
+    );
     let locators = ["balanced", "client-local"];
-    dice.set(table, "x-queue-leader-locator", 3, &locators);
+    dice.set(table, "x-queue-leader-locator", Rarely, &locators);
     if queue_type == QueueType::Classic {
-        dice.set(table, "x-max-priority", 40, &[0, 1, 5, 5, 10]);
-        dice.set(table, "x-queue-version", 5, &[2]);
+        dice.set(table, "x-max-priority", Often, &[0, 1, 5, 5, 10]);
+        dice.set(table, "x-queue-version", Rarely, &[2]);
         return;
     }
-    dice.set(table, "x-delivery-limit", 40, &[-1, 0, 1, 1, 2]);
-    dice.set(table, "x-quorum-initial-group-size", 5, &[1, 3]);
-    dice.set(table, "x-consumer-timeout", 5, &[HOUR]);
-    if dice.percent(12) {
+
+    dice.set(table, "x-delivery-limit", Often, &[-1, 0, 1, 1, 2]);
+    dice.set(table, "x-quorum-initial-group-size", Rarely, &[1, 3]);
+    dice.set(table, "x-consumer-timeout", Rarely, &[HOUR]);
+    if dice.roll(Sometimes) {
         let retries = ["all", "failed", "returned", "disabled"];
-        dice.set(table, "x-delayed-retry-type", 90, &retries);
-        dice.set(table, "x-delayed-retry-min", 90, &[HOUR]);
-        dice.set(table, "x-delayed-retry-max", 50, &[2 * HOUR]);
+        dice.set(table, "x-delayed-retry-type", Mostly, &retries);
+        dice.set(table, "x-delayed-retry-min", Mostly, &[HOUR]);
+        dice.set(table, "x-delayed-retry-max", Often, &[2 * HOUR]);
     }
 }
 
@@ -207,19 +247,4 @@ fn add_cause_of_death(dice: &mut Dice, queue_type: QueueType, table: &mut Table<
         7 if queue_type == QueueType::Quorum => set(table, "x-delivery-limit", dice.pick(&[0, 1])),
         _ => {}
     }
-}
-
-/// Takes the limits of length from a quorum queue in which they would meet a timer.
-fn without_conflicts(queue_type: QueueType, mut arguments: Table<'static>) -> Table<'static> {
-    // RabbitMQ 4.3 spins for ever when it must drop the head, and has only delayed messages.
-    let may_hang = arguments
-        .iter()
-        .any(|(key, _)| key.as_bytes().starts_with(b"x-delayed-retry"));
-    // Of several messages that come at once, either may expire or be dropped.
-    let may_race = arguments.get_i64("x-message-ttl") == Some(0);
-    if queue_type == QueueType::Quorum && (may_hang || may_race) {
-        arguments.remove("x-max-length");
-        arguments.remove("x-max-length-bytes");
-    }
-    arguments
 }

@@ -1,19 +1,23 @@
 //! Keeps a sequence away from moves whose outcome a broker may choose.
 
-use amqp_codec::{Method, basic};
+use amqp_codec::{Method, basic, queue};
 
-use super::super::sequence::{Mode, method};
+use super::super::sequence::{Action, Message, Mode, QueueType, method, short};
+use super::super::working::Channel;
 use super::{Move, Player};
+
+/// The sort of a publish whose effects would race with any other part of its commit.
+const ALONE: &str = "alone";
 
 impl Player<'_> {
     /// Whether the move must be left out.
     pub(super) fn would_race(&self, next: &Move) -> bool {
-        let has_channel = |client: &usize| self.clients[*client].channel.is_some();
         match &next.method {
             Method::BasicQos(qos) => qos.global && !self.clients[next.client].is_idle(),
             Method::BasicConsume(consume) if self.shares_a_limit(next.client, consume) => true,
+            Method::BasicConsume(consume) if self.may_displace_a_holder(consume) => true,
             // A commit races with the deletion of its queue.
-            Method::QueueDelete(_) => self.in_transaction.keys().any(has_channel),
+            Method::QueueDelete(_) => self.open_transactions().next().is_some(),
             _ => self.reads_both_ends(next),
         }
     }
@@ -33,6 +37,41 @@ impl Player<'_> {
             channels.filter(|channel| channel.consumers.values().any(|read| *read == label));
         is_limited && (is_target || self.clients[client].has_consumers())
             || rivals.any(|rival| is_limited || rival.shares_limit)
+    }
+
+    /// Whether the single active consumer of a quorum queue could have to give way to a priority
+    /// while it holds deliveries. RabbitMQ keeps such a consumer even if its channel closes.
+    fn may_displace_a_holder(&self, consume: &basic::Consume<'static>) -> bool {
+        let has_priorities = self.sequence.steps.iter().any(|step| {
+            matches!(&step.action, Action::Send(Method::BasicConsume(other))
+                if other.queue == consume.queue && other.arguments.contains_key("x-priority"))
+        });
+        let is_single = |declare: &queue::Declare<'_>| {
+            QueueType::of(declare) == QueueType::Quorum
+                && declare.queue == consume.queue
+                && declare.arguments.get_bool("x-single-active-consumer") == Some(true)
+        };
+        let holds = |(client, queue): (usize, usize)| {
+            let channel = self.clients[client].channel.as_ref();
+            self.declared.get(&queue).is_some_and(is_single)
+                && channel.is_some_and(Channel::has_deliveries)
+        };
+        has_priorities && self.holders().any(holds)
+    }
+
+    /// The clients that have work to commit.
+    fn open_transactions(&self) -> impl Iterator<Item = usize> {
+        let clients = self.in_transaction.keys().copied();
+        clients.filter(|client| self.clients[*client].channel.is_some())
+    }
+
+    /// A client with work to commit, if the move could end a queue with its consumer or connection.
+    fn endangered_transaction(&self, next: &Move) -> Option<usize> {
+        let mut queues = self.declared.values();
+        let may_vanish = queues.any(|declare| declare.exclusive || declare.auto_delete);
+        let is_cancel = matches!(next.method, Method::BasicCancel(_));
+        let mut clients = self.open_transactions();
+        clients.find(|client| may_vanish && (*client != next.client || is_cancel))
     }
 
     /// The queue from which the move may leave deliveries with its client.
@@ -64,6 +103,10 @@ impl Player<'_> {
 
     /// A move that must come before this one.
     pub(super) fn must_precede(&self, next: &Move) -> Option<Move> {
+        if let Some(client) = self.endangered_transaction(next) {
+            return Some(Move::new(client, method!(tx::Commit {})));
+        }
+
         let channel = self.clients[next.client].channel.as_ref();
         match &next.method {
             // RabbitMQ would take a settlement for the old queue as one for the new queue.
@@ -78,8 +121,9 @@ impl Player<'_> {
                 is_taken.then(|| Move::cancel(next.client, consumer_tag.clone()))
             }
             // The parts of a commit overtake each other, unless they are of one sort.
-            method => {
-                let mixes = *self.in_transaction.get(&next.client)? != sort_of_work(method)?;
+            _ => {
+                let work = self.sort_of_work(next)?;
+                let mixes = *self.in_transaction.get(&next.client)? != work || work == ALONE;
                 mixes.then(|| Move::new(next.client, method!(tx::Commit {})))
             }
         }
@@ -97,19 +141,30 @@ impl Player<'_> {
             self.in_transaction.remove(&next.client);
         }
         if self.sequence.clients[next.client] == Mode::Transactions {
-            self.in_transaction
-                .extend(sort_of_work(&next.method).map(|work| (next.client, work)));
+            let work = self.sort_of_work(next).map(|work| (next.client, work));
+            self.in_transaction.extend(work);
         }
     }
-}
 
-/// Publishes to one address are of one sort, and so are settlements in one way.
-fn sort_of_work(method: &Method<'_>) -> Option<String> {
-    Some(match method {
-        Method::BasicPublish(publish) => format!("{}/{}", publish.exchange, publish.routing_key),
-        Method::BasicAck(_) => "ack".to_owned(),
-        Method::BasicNack(nack) => format!("nack {}", nack.requeue),
-        Method::BasicReject(reject) => format!("reject {}", reject.requeue),
-        _ => return None,
-    })
+    /// Publishes to one address are of one sort, and so are settlements in one way.
+    fn sort_of_work(&self, next: &Move) -> Option<String> {
+        let message = next.message.as_ref();
+        Some(match &next.method {
+            _ if message.is_some_and(|message| self.may_overtake(message)) => ALONE.to_owned(),
+            Method::BasicPublish(publish) => {
+                format!("{}/{}", publish.exchange, publish.routing_key)
+            }
+            Method::BasicAck(_) => "ack".to_owned(),
+            Method::BasicNack(nack) => format!("nack {}", nack.requeue),
+            Method::BasicReject(reject) => format!("reject {}", reject.requeue),
+            _ => return None,
+        })
+    }
+
+    /// Whether the message expires at once, or can send dead letters round a ring to its own queue.
+    fn may_overtake(&self, message: &Message) -> bool {
+        let queue = self.sequence.queue_named(&message.publish.routing_key);
+        message.properties.expiration == Some(short("0"))
+            || queue.is_some_and(|queue| self.sequence.feeds(queue, queue))
+    }
 }
