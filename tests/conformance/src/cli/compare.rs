@@ -52,7 +52,7 @@ pub(super) struct CompareArguments {
     /// Fails the run if only one of the brokers refuses a feature. --without accepts such a feature.
     #[arg(long)]
     require_same_features: bool,
-    /// How many sequences run side by side. Each has up to four connections to each broker.
+    /// How many sequences run side by side. Each has up to five connections to each broker.
     #[arg(long, value_name = "NUMBER", default_value_t = 16, value_parser = jobs)]
     jobs: usize,
     /// How long to look for shorter sequences, at the end and after each 500 sequences.

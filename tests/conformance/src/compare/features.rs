@@ -234,6 +234,10 @@ impl Filter<'_> {
         *arguments = entries.collect();
     }
 
+    fn binding(&mut self, arguments: &mut Table<'static>) {
+        retain(arguments, |_, _| self.keeps("binding-arguments"));
+    }
+
     /// Returns whether the step stays.
     fn action(&mut self, action: &mut Action) -> bool {
         match action {
@@ -285,23 +289,17 @@ impl Filter<'_> {
                 self.flag(&mut consume.exclusive, "exclusive");
                 self.arguments(&mut consume.arguments);
             }
-            Method::QueueBind(bind) => {
-                retain(&mut bind.arguments, |_, _| self.keeps("binding-arguments"))
-            }
+            Method::QueueBind(bind) => self.binding(&mut bind.arguments),
             Method::QueueUnbind(unbind) => {
-                retain(&mut unbind.arguments, |_, _| {
-                    self.keeps("binding-arguments")
-                });
+                self.binding(&mut unbind.arguments);
                 return self.keeps("unbind");
             }
             Method::ExchangeBind(bind) => {
-                retain(&mut bind.arguments, |_, _| self.keeps("binding-arguments"));
+                self.binding(&mut bind.arguments);
                 return self.keeps("exchange-bindings");
             }
             Method::ExchangeUnbind(unbind) => {
-                retain(&mut unbind.arguments, |_, _| {
-                    self.keeps("binding-arguments")
-                });
+                self.binding(&mut unbind.arguments);
                 return self.keeps("exchange-bindings") && self.keeps("unbind");
             }
             Method::BasicQos(qos) => {

@@ -142,7 +142,7 @@ impl Generator<'_> {
         self.dice.pick(&all)
     }
 
-    /// Successive turns go through all values, so that a short run misses none.
+    /// Successive turns go through all values, so that a run has many different ones.
     fn value_in_turn(&mut self, values: Values, turn: u64) -> Value<'static> {
         let mut all = self.values(values);
         all.swap_remove((turn % all.len() as u64) as usize)
