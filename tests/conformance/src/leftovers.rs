@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use amqp_codec::{Method, ReplyCode, channel, exchange, queue};
+use amqp_codec::{Method, ReplyCode, channel};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::connection::{BRIEF, Connection};
@@ -12,6 +12,7 @@ use crate::context::Context;
 use crate::escape;
 use crate::failure::Failure;
 use crate::record::Leftover;
+use crate::shorthand;
 use crate::verify;
 
 /// How long a step of the last attempt may take.
@@ -102,26 +103,12 @@ pub(crate) async fn delete(
 ) -> Result<(), Failure> {
     let expected = match leftover.clone() {
         Leftover::Queue(queue) => {
-            connection
-                .send(
-                    1,
-                    queue::Delete {
-                        queue,
-                        ..Default::default()
-                    },
-                )
-                .await?;
+            connection.send(1, shorthand::delete(queue)).await?;
             "queue.delete-ok"
         }
         Leftover::Exchange(exchange) => {
             connection
-                .send(
-                    1,
-                    exchange::Delete {
-                        exchange,
-                        ..Default::default()
-                    },
-                )
+                .send(1, shorthand::delete_exchange(exchange))
                 .await?;
             "exchange.delete-ok"
         }

@@ -13,6 +13,7 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::leftovers::{Leftovers, delete};
 use crate::record::Leftover;
+use crate::shorthand;
 
 /// How many messages are published before their confirms are read. A quorum queue lets all of them
 /// in if it has room for one.
@@ -215,10 +216,7 @@ impl Probe {
     }
 
     async fn purge(&mut self) -> Result<(), Failure> {
-        let purge = queue::Purge {
-            queue: self.queue.clone(),
-            ..Default::default()
-        };
+        let purge = shorthand::purge(self.queue.clone());
         self.connection
             .call::<queue::PurgeOk>(1, purge)
             .await
@@ -255,10 +253,7 @@ impl Probe {
     async fn get(&mut self) -> Result<Option<(u64, u64)>, Failure> {
         let deadline: Instant = Instant::now() + self.connection.patience();
         while Instant::now() < deadline {
-            let get = basic::Get {
-                queue: self.queue.clone(),
-                ..Default::default()
-            };
+            let get = shorthand::get(self.queue.clone());
             if let Some(message) = self.connection.get_with(1, get).await? {
                 return Ok(Some((number(&message.body)?, message.method.delivery_tag)));
             }

@@ -5,7 +5,9 @@ use amqp_codec::{MethodFields, ReplyCode, ShortStr, basic};
 use super::steps::{self, comes_back, shared};
 use crate::check::Source::Spec;
 use crate::harm::Harm;
-use crate::{Check, Connection, Context, Failure, check, edition, ensure_eq, extension, verify};
+use crate::{
+    Check, Connection, Context, Failure, check, edition, ensure_eq, extension, shorthand, verify,
+};
 
 pub(super) fn checks() -> Vec<Check> {
     [acks(), tags(), rejects(), nacks(), left(), recover()]
@@ -26,10 +28,7 @@ async fn got(
     client: &mut Connection,
     queue: &ShortStr<'static>,
 ) -> Result<(u64, bool, String), Failure> {
-    let get = basic::Get {
-        queue: queue.clone(),
-        ..Default::default()
-    };
+    let get = shorthand::get(queue.clone());
     let got = client.expect_get_with(1, get).await?;
     let body = String::from_utf8_lossy(&got.body).into_owned();
     Ok((got.method.delivery_tag, got.method.redelivered, body))

@@ -8,7 +8,9 @@ use amqp_codec::{MethodFields, ReplyCode, ShortStr, basic, queue, short, table};
 use super::steps::{comes_back, delivered, filled, shared};
 use crate::check::Source::{Spec, Text};
 use crate::harm::Harm;
-use crate::{Check, Connection, Failure, check, edition, ensure, ensure_eq, extension, verify};
+use crate::{
+    Check, Connection, Failure, check, edition, ensure, ensure_eq, extension, shorthand, verify,
+};
 
 pub(super) fn checks() -> Vec<Check> {
     [
@@ -36,10 +38,7 @@ async fn cancel_consumer(
     channel: u16,
     tag: &'static str,
 ) -> Result<(), Failure> {
-    let cancel = basic::Cancel {
-        consumer_tag: ShortStr::from_static(tag),
-        ..Default::default()
-    };
+    let cancel = shorthand::cancel(ShortStr::from_static(tag));
     client
         .call::<basic::CancelOk>(channel, cancel)
         .await
@@ -66,11 +65,7 @@ fn consume() -> Vec<Check> {
             .expects("basic.consume-ok with that tag, then both messages in order")
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &["1", "2"]).await?;
-                let consume = basic::Consume {
-                    queue,
-                    consumer_tag: short!("mine"),
-                    ..Default::default()
-                };
+                let consume = shorthand::consume(queue, short!("mine"));
                 let ok: basic::ConsumeOk = client.call(1, consume).await?;
                 ensure_eq("consumer tag", &ok.consumer_tag, &"mine")?;
                 for expected in ["1", "2"] {
@@ -92,10 +87,7 @@ fn consume() -> Vec<Check> {
             .expects("two tags, not empty and not the same; the message says one of them")
             .run(async |cx| {
                 let (mut client, queue) = filled(cx, &[]).await?;
-                let consume = basic::Consume {
-                    queue: queue.clone(),
-                    ..Default::default()
-                };
+                let consume = shorthand::consume(queue.clone(), ShortStr::EMPTY);
                 let one: basic::ConsumeOk = client.call(1, consume.clone()).await?;
                 let two: basic::ConsumeOk = client.call(1, consume).await?;
                 ensure(!one.consumer_tag.is_empty(), "a tag", "no tag")?;
@@ -203,10 +195,7 @@ fn refusals() -> Vec<Check> {
             .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
-                let consume = basic::Consume {
-                    queue: cx.name("missing"),
-                    ..Default::default()
-                };
+                let consume = shorthand::consume(cx.name("missing"), ShortStr::EMPTY);
                 client.send(1, consume).await?;
                 client
                     .expect_channel_error(1, ReplyCode::NOT_FOUND)
@@ -225,11 +214,7 @@ fn refusals() -> Vec<Check> {
             .run(async |cx| {
                 let (mut client, queue) = shared(cx).await?;
                 client.consume(1, &queue, "same", true).await?;
-                let consume = basic::Consume {
-                    queue,
-                    consumer_tag: short!("same"),
-                    ..Default::default()
-                };
+                let consume = shorthand::consume(queue, short!("same"));
                 client.send(1, consume).await?;
                 client
                     .expect_connection_error(ReplyCode::NOT_ALLOWED)
@@ -275,10 +260,7 @@ fn refusals() -> Vec<Check> {
                 client
                     .send(
                         2,
-                        basic::Consume {
-                            queue,
-                            ..Default::default()
-                        },
+                        shorthand::consume(queue, ShortStr::EMPTY),
                     )
                     .await?;
                 let codes = [ReplyCode::ACCESS_REFUSED, ReplyCode::RESOURCE_LOCKED];

@@ -1,11 +1,11 @@
 //! Getting single messages.
 
-use amqp_codec::basic::{self, Properties};
+use amqp_codec::basic::Properties;
 use amqp_codec::{ReplyCode, queue, table};
 
 use crate::check::Source::Spec;
 use crate::harm::Harm;
-use crate::{Check, check, ensure, ensure_eq, verify};
+use crate::{Check, check, ensure, ensure_eq, shorthand, verify};
 
 pub(super) fn checks() -> Vec<Check> {
     vec![
@@ -34,10 +34,7 @@ pub(super) fn checks() -> Vec<Check> {
             .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
-                let get = basic::Get {
-                    queue: cx.name("missing"),
-                    ..Default::default()
-                };
+                let get = shorthand::get(cx.name("missing"));
                 client.send(1, get).await?;
                 client
                     .expect_channel_error(1, ReplyCode::NOT_FOUND)
@@ -62,10 +59,7 @@ pub(super) fn checks() -> Vec<Check> {
                     delivery_mode: Some(1),
                     ..Properties::EMPTY
                 };
-                let publish = basic::Publish {
-                    routing_key: queue.clone(),
-                    ..Default::default()
-                };
+                let publish = shorthand::publish(queue.clone());
                 let body = vec![b'x'; 200_000];
                 client.send_content(1, publish, &properties, &body).await?;
                 let got = client.expect_get(1, &queue).await?;
@@ -132,10 +126,7 @@ pub(super) fn checks() -> Vec<Check> {
                 client.open_channel(2).await?;
                 client.declare_queue(1, &queue).await?;
                 client.publish(1, "", &queue, "body").await?;
-                let get = basic::Get {
-                    queue: queue.clone(),
-                    ..Default::default()
-                };
+                let get = shorthand::get(queue.clone());
                 client.expect_get_with(1, get).await?;
                 let got = client.get(2, &queue).await?;
                 ensure(got.is_none(), "basic.get-empty", "basic.get-ok")

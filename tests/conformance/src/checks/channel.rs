@@ -5,7 +5,7 @@ use amqp_codec::{ReplyCode, ShortStr, basic, channel, frame, queue, short};
 use super::steps::{ANY_HARD, shared};
 use crate::check::Source::{Spec, Text};
 use crate::harm::Harm;
-use crate::{Check, Connection, Failure, check, edition, ensure, ensure_eq};
+use crate::{Check, Connection, Failure, check, edition, ensure, ensure_eq, shorthand};
 
 pub(super) fn checks() -> Vec<Check> {
     vec![
@@ -266,7 +266,7 @@ pub(super) fn checks() -> Vec<Check> {
             .expects("channel.close 404, open-ok")
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
-                client.send(1, passive(cx.name("missing"))).await?;
+                client.send(1, shorthand::passive(cx.name("missing"))).await?;
                 client.expect_channel_error(1, ReplyCode::NOT_FOUND).await?;
                 client.open_channel(1).await?;
                 client.barrier(1).await
@@ -285,7 +285,7 @@ pub(super) fn checks() -> Vec<Check> {
                 let queue = cx.name("alive");
                 client.declare_queue(2, &queue).await?;
                 client.consume(2, &queue, "consumer", true).await?;
-                client.send(1, passive(cx.name("missing"))).await?;
+                client.send(1, shorthand::passive(cx.name("missing"))).await?;
                 client.expect_channel_error(1, ReplyCode::NOT_FOUND).await?;
                 client.publish(3, "", &queue, "alive").await?;
                 let delivery = client.expect_delivery(2).await?;
@@ -300,7 +300,7 @@ pub(super) fn checks() -> Vec<Check> {
             .expects("channel.close with the class 50 and the method 10")
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
-                client.send(1, passive(cx.name("missing"))).await?;
+                client.send(1, shorthand::passive(cx.name("missing"))).await?;
                 let close = client.expect_channel_error(1, ReplyCode::NOT_FOUND).await?;
                 ensure_eq("class and method", &(close.class_id, close.method_id), &(50, 10))
             }),
@@ -313,7 +313,7 @@ pub(super) fn checks() -> Vec<Check> {
             .expects("channel.close with a text")
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
-                client.send(1, passive(cx.name("missing"))).await?;
+                client.send(1, shorthand::passive(cx.name("missing"))).await?;
                 let close = client.expect_channel_error(1, ReplyCode::NOT_FOUND).await?;
                 ensure(!close.reply_text.is_empty(), "a text", "no text")
             }),
@@ -328,7 +328,7 @@ pub(super) fn checks() -> Vec<Check> {
                 let queue = cx.name("empty");
                 let mut client = cx.open_channel().await?;
                 client.declare_queue(1, &queue).await?;
-                client.send(1, passive(cx.name("missing"))).await?;
+                client.send(1, shorthand::passive(cx.name("missing"))).await?;
                 client.expect::<channel::Close<'static>>(1).await?;
                 client.publish(1, "", &queue, "too late").await?;
                 let get = basic::Get { queue: queue.clone(), ..Default::default() };
@@ -347,7 +347,7 @@ pub(super) fn checks() -> Vec<Check> {
             .expects("channel.close-ok, then open-ok for the second channel.open")
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
-                client.send(1, passive(cx.name("missing"))).await?;
+                client.send(1, shorthand::passive(cx.name("missing"))).await?;
                 client.expect::<channel::Close<'static>>(1).await?;
                 client.send(1, channel::Open::default()).await?;
                 // Its answer says what became of the open.
@@ -365,7 +365,7 @@ pub(super) fn checks() -> Vec<Check> {
             .expects("close-ok, then open-ok")
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
-                client.send(1, passive(cx.name("missing"))).await?;
+                client.send(1, shorthand::passive(cx.name("missing"))).await?;
                 client.expect::<channel::Close<'static>>(1).await?;
                 client.call::<channel::CloseOk>(1, close("")?).await?;
                 client.send(1, channel::CloseOk {}).await?;
@@ -454,14 +454,6 @@ fn declare<'a>(queue: &'a ShortStr<'_>) -> queue::Declare<'a> {
     queue::Declare {
         queue: queue.as_borrowed(),
         exclusive: true,
-        ..Default::default()
-    }
-}
-
-fn passive(queue: ShortStr<'static>) -> queue::Declare<'static> {
-    queue::Declare {
-        queue,
-        passive: true,
         ..Default::default()
     }
 }

@@ -6,7 +6,9 @@ use amqp_codec::{ReplyCode, ShortStr, channel, confirm, content, frame, queue, t
 use super::steps::dead_end;
 use crate::connection::Confirm;
 use crate::harm::Harm;
-use crate::{Check, Connection, Context, Failure, check, edition, ensure, ensure_eq, extension};
+use crate::{
+    Check, Connection, Context, Failure, check, edition, ensure, ensure_eq, extension, shorthand,
+};
 
 pub(super) fn checks() -> Vec<Check> {
     [select(), numbering(), settling()]
@@ -191,10 +193,7 @@ async fn none_from_an_earlier_channel(cx: &mut Context) -> Result<(), Failure> {
     let mut client: Connection = cx.open_channel().await?;
     client.confirm_select(1).await?;
     client.declare_shared_queue(1, &queue).await?;
-    let publish = basic::Publish {
-        routing_key: queue,
-        ..Default::default()
-    };
+    let publish = shorthand::publish(queue);
     let persistent = Properties {
         delivery_mode: Some(2),
         ..Properties::EMPTY

@@ -1,6 +1,5 @@
 //! Contents: a method, its header, its bodies, and what is not one.
 
-use amqp_codec::basic;
 use amqp_codec::{ReplyCode, ShortStr, frame, queue};
 
 use super::steps::BAD_CONTENT;
@@ -8,7 +7,7 @@ use crate::check::Source::{Spec, Text};
 use crate::connection::ASKS;
 use crate::harm::Harm;
 use crate::verify::{self, Codes};
-use crate::{Check, Connection, Context, Failure, check, edition, ensure_eq};
+use crate::{Check, Connection, Context, Failure, check, edition, ensure_eq, shorthand};
 
 const CONTENT: &str = "4.2.6 Content Framing";
 const HEADER: &str = "4.2.6.1 The Content Header";
@@ -167,7 +166,7 @@ pub(super) fn checks() -> Vec<Check> {
                 let mut observer = cx.open_channel().await?;
                 observer.declare_shared_queue(1, &queue).await?;
                 let mut client = cx.open_channel().await?;
-                client.send(1, publish(queue.clone())).await?;
+                client.send(1, shorthand::publish(queue.clone())).await?;
                 client.send_frame(frame::HEADER, 1, &header(8)).await?;
                 client.send_frame(frame::BODY, 1, b"half").await?;
                 // Its answer comes once the channels have come to an end.
@@ -234,7 +233,7 @@ pub(super) fn checks() -> Vec<Check> {
                 let queues = [cx.name("one"), cx.name("two")];
                 for (number, queue) in (1..).zip(&queues) {
                     client.declare_queue(number, queue).await?;
-                    client.send(number, publish(queue.clone())).await?;
+                    client.send(number, shorthand::publish(queue.clone())).await?;
                 }
                 for number in [2, 1] {
                     client.send_frame(frame::HEADER, number, &header(6)).await?;
@@ -261,7 +260,7 @@ pub(super) fn checks() -> Vec<Check> {
                 let mut client = cx.open_channel().await?;
                 client.open_channel(2).await?;
                 client.declare_queue(2, &queue).await?;
-                client.send(1, publish(queue.clone())).await?;
+                client.send(1, shorthand::publish(queue.clone())).await?;
                 client.send_frame(frame::HEADER, 1, &header(4)).await?;
                 client.declare_queue(2, cx.name("meanwhile")).await?;
                 client.send_frame(frame::BODY, 1, b"body").await?;
@@ -278,7 +277,7 @@ pub(super) fn checks() -> Vec<Check> {
                 let queue = cx.name("heartbeats");
                 let mut client = cx.open_channel().await?;
                 client.declare_queue(1, &queue).await?;
-                client.send(1, publish(queue.clone())).await?;
+                client.send(1, shorthand::publish(queue.clone())).await?;
                 client.send_heartbeat().await?;
                 client.send_frame(frame::HEADER, 1, &header(8)).await?;
                 client.send_heartbeat().await?;
@@ -296,18 +295,14 @@ async fn given_up(cx: &Context, announced: Option<u64>, body: &[u8]) -> Result<(
     let queue = cx.name("content");
     let mut client = cx.open_channel().await?;
     client.declare_queue(1, &queue).await?;
-    client.send(1, publish(queue.clone())).await?;
+    client.send(1, shorthand::publish(queue.clone())).await?;
     if let Some(octets) = announced {
         client.send_frame(frame::HEADER, 1, &header(octets)).await?;
     }
     if !body.is_empty() {
         client.send_frame(frame::BODY, 1, body).await?;
     }
-    let passive = queue::Declare {
-        queue: queue.clone(),
-        passive: true,
-        ..Default::default()
-    };
+    let passive = shorthand::passive(queue.clone());
     client.send(1, passive).await?;
     let event = client.next_on(1).await;
     if event.typed::<queue::DeclareOk>().is_none() {
@@ -318,13 +313,6 @@ async fn given_up(cx: &Context, announced: Option<u64>, body: &[u8]) -> Result<(
     client.barrier(1).await?;
     let ready = client.message_count(1, &queue).await?;
     ensure_eq("messages ready", &ready, &0)
-}
-
-fn publish(queue: ShortStr<'static>) -> basic::Publish<'static> {
-    basic::Publish {
-        routing_key: queue,
-        ..Default::default()
-    }
 }
 
 /// A header of the basic class, without properties, that announces so many octets of body.
@@ -339,7 +327,7 @@ async fn begin(cx: &Context) -> Result<Connection, Failure> {
     let queue = cx.name("content");
     let mut client = cx.open_channel().await?;
     client.declare_queue(1, &queue).await?;
-    client.send(1, publish(queue)).await?;
+    client.send(1, shorthand::publish(queue)).await?;
     Ok(client)
 }
 
@@ -353,7 +341,7 @@ async fn comes_back(cx: &Context, frames: &[&[u8]]) -> Result<(), Failure> {
     let queue = cx.name("bodies");
     let mut client = cx.open_channel().await?;
     client.declare_queue(1, &queue).await?;
-    client.send(1, publish(queue.clone())).await?;
+    client.send(1, shorthand::publish(queue.clone())).await?;
     client
         .send_frame(frame::HEADER, 1, &header(body.len() as u64))
         .await?;

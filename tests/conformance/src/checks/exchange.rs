@@ -6,7 +6,7 @@ use super::steps::{ANY_REFUSAL, unless_rights_lack};
 use crate::check::Source::{Spec, Text};
 use crate::harm::Harm;
 use crate::verify::Codes;
-use crate::{Check, Connection, Context, Failure, check, edition, ensure_eq, extension};
+use crate::{Check, Connection, Context, Failure, check, edition, ensure_eq, extension, shorthand};
 
 pub(super) fn checks() -> Vec<Check> {
     [declare(), names(), predeclared(), delete(), bind()]
@@ -228,12 +228,7 @@ fn declare() -> Vec<Check> {
                 }
                 for key in [short!("one"), short!("two")] {
                     client.call::<exchange::DeclareOk>(1, passive.clone()).await?;
-                    let unbind = queue::Unbind {
-                        queue: queue.clone(),
-                        exchange: name.clone(),
-                        routing_key: key,
-                        ..Default::default()
-                    };
+                    let unbind = shorthand::unbind(&queue, &name, key);
                     client.call::<queue::UnbindOk>(1, unbind).await?;
                 }
                 client.send(1, passive).await?;

@@ -1,6 +1,6 @@
 //! Field tables: every type of value relayed in a message's headers, and what a broker must not swallow.
 
-use amqp_codec::basic::{self, Properties};
+use amqp_codec::basic::Properties;
 use amqp_codec::{
     Array, Limits, LongStr, Method, RawTable, ReplyCode, Table, Value, frame, queue, table,
 };
@@ -8,7 +8,7 @@ use amqp_codec::{
 use super::steps::BAD_CONTENT;
 use crate::check::Source::Text;
 use crate::harm::Harm;
-use crate::{Check, Connection, Context, Failure, check, ensure, ensure_eq, verify};
+use crate::{Check, Connection, Context, Failure, check, ensure, ensure_eq, shorthand, verify};
 
 pub(super) fn checks() -> Vec<Check> {
     [types(), shapes(), malformed(), arguments()]
@@ -24,10 +24,7 @@ async fn relayed(cx: &Context, headers: RawTable<'_>) -> Result<RawTable<'static
     let queue = cx.name("relayed");
     let mut client = cx.open_channel().await?;
     client.declare_queue(1, &queue).await?;
-    let publish = basic::Publish {
-        routing_key: queue.clone(),
-        ..Default::default()
-    };
+    let publish = shorthand::publish(queue.clone());
     let properties = Properties {
         headers: Some(headers),
         ..Properties::EMPTY
@@ -287,10 +284,7 @@ async fn refuses(cx: &Context, headers: &[u8]) -> Result<(), Failure> {
     let queue = cx.name("refused");
     let mut client = cx.open_channel().await?;
     client.declare_queue(1, &queue).await?;
-    let publish = basic::Publish {
-        routing_key: queue,
-        ..Default::default()
-    };
+    let publish = shorthand::publish(queue);
     let properties = Properties {
         headers: Some(RawTable::from_bytes(headers)),
         ..Properties::EMPTY

@@ -6,7 +6,7 @@ use super::steps::{ANY_HARD, SLOW, octet_by_octet};
 use crate::check::Source::{Spec, Text};
 use crate::connection::ASKS;
 use crate::harm::Harm;
-use crate::{Check, Connection, Context, Failure, check};
+use crate::{Check, Connection, Context, Failure, check, shorthand};
 
 const GENERAL: &str = "4.2.3 General Frame Format";
 const HEARTBEATS: &str = "4.2.7 Heartbeat Frames";
@@ -303,10 +303,7 @@ const HEADER: [u8; 14] = [0, 60, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 async fn start_content(cx: &Context, client: &mut Connection, octets: u64) -> Result<(), Failure> {
     let queue = cx.name("content");
     client.declare_queue(1, &queue).await?;
-    let publish = amqp_codec::basic::Publish {
-        routing_key: queue,
-        ..Default::default()
-    };
+    let publish = shorthand::publish(queue);
     client.send(1, publish).await?;
     let mut header = HEADER;
     header[4..12].copy_from_slice(&octets.to_be_bytes());

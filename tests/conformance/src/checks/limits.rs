@@ -1,12 +1,12 @@
 //! Just as long as it may be, and one octet more.
 
-use amqp_codec::basic::{self, Properties};
+use amqp_codec::basic::Properties;
 use amqp_codec::{Method, MethodFields, ReplyCode, ShortStr, frame, queue};
 
 use super::steps::ANY_REFUSAL;
 use crate::check::Source::Text;
 use crate::harm::Harm;
-use crate::{Check, Connection, Context, Failure, check, ensure, ensure_eq, verify};
+use crate::{Check, Connection, Context, Failure, check, ensure, ensure_eq, shorthand, verify};
 
 const STRINGS: &str = "4.2.5.3 Strings";
 const BODY: &str = "4.2.6.2 The Content Body";
@@ -186,10 +186,7 @@ async fn properties_come_back(
     queue: ShortStr<'static>,
     properties: &Properties<'_>,
 ) -> Result<(), Failure> {
-    let publish = basic::Publish {
-        routing_key: queue.clone(),
-        ..Default::default()
-    };
+    let publish = shorthand::publish(queue.clone());
     client.send_content(1, publish, properties, b"body").await?;
     let got = client.expect_get(1, &queue).await?;
     verify::kept(properties, &got.properties)
@@ -197,11 +194,7 @@ async fn properties_come_back(
 
 /// There is no such queue, and the broker must say so, in UTF-8. It may say that this is no name, too.
 async fn told(client: &mut Connection, queue: &str) -> Result<(), Failure> {
-    let declare = queue::Declare {
-        queue: ShortStr::try_from(queue)?,
-        passive: true,
-        ..Default::default()
-    };
+    let declare = shorthand::passive(ShortStr::try_from(queue)?);
     client.send(1, declare).await?;
     let event = client.next_on(1).await;
     let (code, text) = match event.method() {

@@ -7,7 +7,7 @@ use super::steps::BAD_CONTENT;
 use crate::check::Source::{Spec, Text};
 use crate::edition;
 use crate::harm::Harm;
-use crate::{Check, Context, Failure, check, ensure_eq, verify};
+use crate::{Check, Context, Failure, check, ensure_eq, shorthand, verify};
 
 pub(super) fn checks() -> Vec<Check> {
     [relayed(), looked_at(), copies(), malformed()]
@@ -32,10 +32,7 @@ async fn relays(
     let queue = cx.name("relayed");
     let mut client = cx.open_channel().await?;
     client.declare_queue(1, &queue).await?;
-    let publish = basic::Publish {
-        routing_key: queue.clone(),
-        ..Default::default()
-    };
+    let publish = shorthand::publish(queue.clone());
     client.send_content(1, publish, properties, b"body").await?;
     let got = client.expect_get(1, &queue).await?;
     Ok(got.properties)
@@ -242,10 +239,7 @@ async fn refused(cx: &Context, properties: &Properties<'_>) -> Result<(), Failur
     let mut client = cx.open_channel().await?;
     client.open_channel(2).await?;
     client.declare_queue(2, &queue).await?;
-    let publish = basic::Publish {
-        routing_key: queue.clone(),
-        ..Default::default()
-    };
+    let publish = shorthand::publish(queue.clone());
     client.send_content(1, publish, properties, b"body").await?;
     client
         .expect_channel_error(1, ReplyCode::PRECONDITION_FAILED)
@@ -340,10 +334,7 @@ fn looked_at() -> Vec<Check> {
                 let mut client = cx.open_channel().await?;
                 client.open_channel(2).await?;
                 client.declare_queue(2, &queue).await?;
-                let publish = basic::Publish {
-                    routing_key: queue.clone(),
-                    ..Default::default()
-                };
+                let publish = shorthand::publish(queue.clone());
                 let properties = Properties {
                     delivery_mode: Some(7),
                     ..Properties::EMPTY
@@ -513,19 +504,13 @@ fn malformed() -> Vec<Check> {
                 let queue = cx.name("empty body");
                 let mut client = cx.open_channel().await?;
                 client.declare_queue(1, &queue).await?;
-                let publish = basic::Publish {
-                    routing_key: queue.clone(),
-                    ..Default::default()
-                };
+                let publish = shorthand::publish(queue.clone());
                 client.send(1, publish).await?;
                 client
                     .send_frame(frame::HEADER, 1, &header(&[0], &[]))
                     .await?;
                 client.until_ready(1, &queue, 1).await?;
-                let purge = queue::Purge {
-                    queue,
-                    ..Default::default()
-                };
+                let purge = shorthand::purge(queue);
                 let purged: queue::PurgeOk = client.call(1, purge).await?;
                 ensure_eq("messages purged", &purged.message_count, &1)
             }),

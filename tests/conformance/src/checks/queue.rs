@@ -6,7 +6,7 @@ use super::steps::{ANY_REFUSAL, lacks_rights, unless_none_is_transient};
 use crate::check::Source::{Spec, Text};
 use crate::harm::Harm;
 use crate::verify::Codes;
-use crate::{Check, Connection, Failure, check, edition, ensure, ensure_eq};
+use crate::{Check, Connection, Failure, check, edition, ensure, ensure_eq, shorthand};
 
 pub(super) fn checks() -> Vec<Check> {
     [
@@ -643,12 +643,7 @@ fn bind() -> Vec<Check> {
                     client.bind_queue(1, &queue, &exchange, "key").await?;
                 }
                 client.publish(1, &exchange, "key", "bound").await?;
-                let unbind = queue::Unbind {
-                    queue: queue.clone(),
-                    exchange: exchange.clone(),
-                    routing_key: short!("key"),
-                    ..Default::default()
-                };
+                let unbind = shorthand::unbind(&queue, &exchange, short!("key"));
                 client.call::<queue::UnbindOk>(1, unbind).await?;
                 client.publish(1, &exchange, "key", "unbound").await?;
                 ensure_eq("bodies", &client.drain(1, &queue, 1).await?, &["bound"])
@@ -942,11 +937,7 @@ fn missing() -> Vec<Check> {
                 let exchange = cx.exchange("there");
                 let mut client = cx.open_channel().await?;
                 client.declare_exchange(1, &exchange, "direct").await?;
-                let unbind = queue::Unbind {
-                    queue: cx.name("missing"),
-                    exchange,
-                    ..Default::default()
-                };
+                let unbind = shorthand::unbind(&cx.name("missing"), &exchange, ShortStr::EMPTY);
                 client.send(1, unbind).await?;
                 client.expect_refusal(1, ReplyCode::NOT_FOUND).await
             }),
@@ -962,11 +953,7 @@ fn missing() -> Vec<Check> {
                 let queue = cx.name("there");
                 let mut client = cx.open_channel().await?;
                 client.declare_queue(1, &queue).await?;
-                let unbind = queue::Unbind {
-                    queue,
-                    exchange: cx.name("missing"),
-                    ..Default::default()
-                };
+                let unbind = shorthand::unbind(&queue, &cx.name("missing"), ShortStr::EMPTY);
                 client.send(1, unbind).await?;
                 client.expect_refusal(1, ReplyCode::NOT_FOUND).await
             }),
@@ -980,10 +967,7 @@ fn missing() -> Vec<Check> {
             .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
-                let purge = queue::Purge {
-                    queue: cx.name("missing"),
-                    ..Default::default()
-                };
+                let purge = shorthand::purge(cx.name("missing"));
                 refused(&mut client, 1, purge, ReplyCode::NOT_FOUND).await
             }),
         check("queue.delete/missing-queue-refused")
@@ -996,10 +980,7 @@ fn missing() -> Vec<Check> {
             .harm(Harm::Invalid)
             .run(async |cx| {
                 let mut client = cx.open_channel().await?;
-                let delete = queue::Delete {
-                    queue: cx.name("missing"),
-                    ..Default::default()
-                };
+                let delete = shorthand::delete(cx.name("missing"));
                 refused(&mut client, 1, delete, ReplyCode::NOT_FOUND).await
             }),
         check("queue.bind/bindings-go-with-the-exchange")
@@ -1016,10 +997,7 @@ fn missing() -> Vec<Check> {
                 client.declare_queue(1, &queue).await?;
                 client.bind_queue(1, &queue, &exchange, "").await?;
                 client.publish(1, &exchange, "", "kept").await?;
-                let delete = exchange::Delete {
-                    exchange,
-                    ..Default::default()
-                };
+                let delete = shorthand::delete_exchange(exchange);
                 client.call::<exchange::DeleteOk>(1, delete).await?;
                 ensure_eq("bodies", &client.drain(1, &queue, 1).await?, &["kept"])
             }),

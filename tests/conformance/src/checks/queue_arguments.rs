@@ -9,7 +9,7 @@ use super::steps::{defaults_to_quorum, unless_none_is_transient};
 use crate::connection::Confirm;
 use crate::event::Content;
 use crate::harm::Harm;
-use crate::{Check, Connection, Context, Failure, check, edition, ensure_eq};
+use crate::{Check, Connection, Context, Failure, check, edition, ensure_eq, shorthand};
 
 pub(super) fn checks() -> Vec<Check> {
     [
@@ -71,13 +71,6 @@ fn first_death(letter: &Content<basic::Deliver<'static>>) -> Result<Table<'stati
     }
 }
 
-fn publish(routing_key: &ShortStr<'static>) -> basic::Publish<'static> {
-    basic::Publish {
-        routing_key: routing_key.clone(),
-        ..Default::default()
-    }
-}
-
 fn expiry() -> Vec<Check> {
     vec![
         check("queue.arguments/message-ttl-expires")
@@ -115,7 +108,7 @@ fn expiry() -> Vec<Check> {
             .run(async |cx| {
                 let mut dying = dying(cx, table! {}).await?;
                 let properties = Properties { expiration: Some(short!("100")), ..Properties::EMPTY };
-                let publish = publish(&dying.queue);
+                let publish = shorthand::publish(dying.queue.clone());
                 dying.client.send_content(1, publish, &properties, b"late").await?;
                 let letter = dead_letter(&mut dying).await?;
                 ensure_eq("expiration", &letter.properties.expiration, &None)?;
@@ -129,7 +122,7 @@ fn expiry() -> Vec<Check> {
             .run(async |cx| {
                 let mut dying = dying(cx, table! { "x-message-ttl" => 60_000 }).await?;
                 let properties = Properties { expiration: Some(short!("100")), ..Properties::EMPTY };
-                let publish = publish(&dying.queue);
+                let publish = shorthand::publish(dying.queue.clone());
                 dying.client.send_content(1, publish, &properties, b"late").await?;
                 let letter = dead_letter(&mut dying).await?;
                 ensure_eq("reason", &first_death(&letter)?.get_str("reason"), &Some("expired"))
@@ -163,11 +156,7 @@ async fn expires_unused(cx: &Context) -> Result<(), Failure> {
     for channel in 2..6 {
         client.expect_silence(Duration::from_millis(600)).await?;
         client.open_channel(channel).await?;
-        let passive = queue::Declare {
-            queue: queue.clone(),
-            passive: true,
-            ..Default::default()
-        };
+        let passive = shorthand::passive(queue.clone());
         client.send(channel, passive).await?;
         let event = client.next_on(channel).await;
         if event.found() == "channel.close 404" {
@@ -238,7 +227,7 @@ fn dead_letters() -> Vec<Check> {
             .run(async |cx| {
                 let mut dying = dying(cx, table! {}).await?;
                 let properties = Properties { message_id: Some(short!("m-1")), ..Properties::EMPTY };
-                let publish = publish(&dying.queue);
+                let publish = shorthand::publish(dying.queue.clone());
                 dying.client.send_content(1, publish, &properties, b"rejected").await?;
                 let get = basic::Get { queue: dying.queue.clone(), ..Default::default() };
                 let got = dying.client.expect_get_with(1, get).await?;
@@ -320,7 +309,7 @@ fn order() -> Vec<Check> {
                 let messages = [(None, "none"), (Some(1), "1 a"), (Some(5), "5"), (Some(1), "1 b"), (Some(9), "9")];
                 for (priority, body) in messages {
                     let properties = Properties { priority, ..Properties::EMPTY };
-                    client.send_content(1, publish(&queue), &properties, body.as_bytes()).await?;
+                    client.send_content(1, shorthand::publish(queue.clone()), &properties, body.as_bytes()).await?;
                 }
                 client.until_ready(1, &queue, 5).await?;
                 let bodies = client.drain(1, &queue, 5).await?;

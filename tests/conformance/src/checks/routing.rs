@@ -6,7 +6,7 @@ use amqp_codec::{ShortStr, Table, Value, exchange, queue, table};
 use crate::check::Source::{Spec, Text};
 use crate::event::SILENCE;
 use crate::harm::Harm;
-use crate::{Check, Connection, Context, Failure, check, edition, ensure_eq};
+use crate::{Check, Connection, Context, Failure, check, edition, ensure_eq, shorthand};
 
 pub(super) fn checks() -> Vec<Check> {
     [default(), direct(), fanout(), topic(), headers()]
@@ -175,12 +175,7 @@ fn direct() -> Vec<Check> {
             .expects("the message with the other key alone")
             .run(async |cx| {
                 let (mut client, exchange, queue) = bound(cx, "direct", &["one", "two"]).await?;
-                let unbind = queue::Unbind {
-                    queue: queue.clone(),
-                    exchange: exchange.clone(),
-                    routing_key: ShortStr::from_static("one"),
-                    ..Default::default()
-                };
+                let unbind = shorthand::unbind(&queue, &exchange, ShortStr::from_static("one"));
                 client.call::<queue::UnbindOk>(1, unbind).await?;
                 client.publish(1, &exchange, "one", "one").await?;
                 client.publish(1, &exchange, "two", "two").await?;
@@ -579,10 +574,7 @@ fn headers() -> Vec<Check> {
             .expects("channel.close 404")
             .run(async |cx| {
                 let (mut client, exchange, _) = bound(cx, "direct", &["key"]).await?;
-                let delete = exchange::Delete {
-                    exchange: exchange.clone(),
-                    ..Default::default()
-                };
+                let delete = shorthand::delete_exchange(exchange.clone());
                 client.call::<exchange::DeleteOk>(1, delete).await?;
                 client.publish(1, &exchange, "key", "body").await?;
                 let code = amqp_codec::ReplyCode::NOT_FOUND;

@@ -9,11 +9,14 @@ use crate::event::END;
 use crate::failure::FailureKind;
 use crate::verdict::IN_PART;
 use crate::verify::Codes;
-use crate::{Connection, Context, Failure, ensure_eq};
+use crate::{Connection, Context, Failure, ensure_eq, shorthand};
 
 /// A server may take its time to end a connection: to hold up who guesses passwords, or because it reads no more of one
 /// that is broken.
 pub(super) const SLOW: Duration = Duration::from_secs(8);
+
+/// What a busy RabbitMQ says when it gives up a new quorum queue after five seconds.
+pub(super) const TOO_BUSY: &str = "cluster_not_formed";
 
 /// Where the specification says that something is an error of the connection, and not which: any but internal-error.
 pub(super) const ANY_HARD: [ReplyCode; 8] = [
@@ -122,10 +125,7 @@ pub(super) async fn comes_back(
     expected: &[&str],
 ) -> Result<(), Failure> {
     client.publish(2, "", queue, "last").await?;
-    let get = basic::Get {
-        queue: queue.clone(),
-        ..Default::default()
-    };
+    let get = shorthand::get(queue.clone());
     let got = client.expect_get_with(1, get).await?;
     ensure_eq("body", &&got.body[..], &&b"last"[..])?;
     client.close_channel(1).await?;
@@ -149,11 +149,7 @@ pub(super) async fn delivered(
     channel: u16,
     queue: &ShortStr<'static>,
 ) -> Result<Vec<String>, Failure> {
-    let passive = queue::Declare {
-        queue: queue.clone(),
-        passive: true,
-        ..Default::default()
-    };
+    let passive = shorthand::passive(queue.clone());
     client.send(channel, passive).await?;
     let mut bodies = Vec::new();
     loop {

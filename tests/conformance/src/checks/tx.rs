@@ -6,7 +6,7 @@ use amqp_codec::{ReplyCode, ShortStr, tx};
 use super::steps::{comes_back, dead_end};
 use crate::check::Source::Spec;
 use crate::harm::Harm;
-use crate::{Check, Connection, Context, Failure, check, edition, ensure_eq};
+use crate::{Check, Connection, Context, Failure, check, edition, ensure_eq, shorthand};
 
 pub(super) fn checks() -> Vec<Check> {
     [modes(), publishes(), acknowledgements(), ends()]
@@ -190,10 +190,7 @@ fn publishes() -> Vec<Check> {
 async fn got(client: &mut Connection, queue: &ShortStr<'static>) -> Result<u64, Failure> {
     client.publish(2, "", queue, "message").await?;
     client.barrier(2).await?;
-    let get = basic::Get {
-        queue: queue.clone(),
-        ..Default::default()
-    };
+    let get = shorthand::get(queue.clone());
     let got = client.expect_get_with(1, get).await?;
     Ok(got.method.delivery_tag)
 }

@@ -9,7 +9,7 @@ use amqp_codec::{MethodFields, ShortStr, channel, connection, queue, short};
 use super::steps::{ANY_REFUSAL, dead_end, filled, shared};
 use crate::Source::Spec;
 use crate::harm::Harm;
-use crate::{Check, Connection, Context, Event, Failure, check, ensure, ensure_eq};
+use crate::{Check, Connection, Context, Event, Failure, check, ensure, ensure_eq, shorthand};
 
 pub(super) fn checks() -> Vec<Check> {
     [of_messages(), of_consumers(), of_queues()]
@@ -118,14 +118,11 @@ fn of_consumers() -> Vec<Check> {
             .run(async |cx| {
                 let (mut client, queue) = shared(cx).await?;
                 client.consume(1, &queue, "only", true).await?;
-                let delete = queue::Delete {
-                    queue,
-                    ..Default::default()
-                };
+                let delete = shorthand::delete(queue);
                 // The broker's own basic.cancel may come before either answer.
                 client.send(1, delete).await?;
                 client.skip_to::<queue::DeleteOk>(1).await?;
-                client.send(1, cancel()).await?;
+                client.send(1, shorthand::cancel(short!("only"))).await?;
                 client.skip_to::<basic::CancelOk>(1).await.map(drop)
             }),
         check("basic.cancel/on-another-channel-leaves-the-consumer")
@@ -141,7 +138,7 @@ fn of_consumers() -> Vec<Check> {
                 let (mut client, queue) = shared(cx).await?;
                 client.consume(1, &queue, "only", true).await?;
                 client.open_channel(2).await?;
-                client.send(2, cancel()).await?;
+                client.send(2, shorthand::cancel(short!("only"))).await?;
                 let answer: Event = client.next_on(2).await;
                 let expected = "basic.cancel-ok or a refusal";
                 if let Some(close) = answer.typed::<connection::Close>() {
@@ -278,23 +275,13 @@ fn unbind(exchange: ShortStr<'static>) -> queue::Unbind<'static> {
     }
 }
 
-fn cancel() -> basic::Cancel<'static> {
-    basic::Cancel {
-        consumer_tag: short!("only"),
-        ..Default::default()
-    }
-}
-
 async fn publish(
     client: &mut Connection,
     queue: &ShortStr<'static>,
     properties: &Properties<'_>,
     body: &str,
 ) -> Result<(), Failure> {
-    let publish = basic::Publish {
-        routing_key: queue.clone(),
-        ..Default::default()
-    };
+    let publish = shorthand::publish(queue.clone());
     client
         .send_content(1, publish, properties, body.as_bytes())
         .await

@@ -3,6 +3,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{AGAIN, Connection};
 use crate::failure::{Failure, ensure_eq};
+use crate::shorthand;
 use crate::verify;
 
 /// Queues, exchanges and bindings: the usual ones. For others there is [`call`](Connection::call).
@@ -171,11 +172,7 @@ impl Connection {
     ) -> Result<(), Failure> {
         let deadline = Instant::now() + self.patience();
         loop {
-            let passive = queue::Declare {
-                queue: queue.clone(),
-                passive: true,
-                ..Default::default()
-            };
+            let passive = shorthand::passive(queue.clone());
             self.send(channel, passive).await?;
             let event = self.next_on(channel).await;
             let closed = event.typed::<channel::Close>().map(|it| it.reply_code);
@@ -208,11 +205,7 @@ impl Connection {
         channel: u16,
         queue: impl AsRef<[u8]>,
     ) -> Result<u32, Failure> {
-        let declare = queue::Declare {
-            queue: ShortStr::try_from(queue.as_ref())?,
-            passive: true,
-            ..Default::default()
-        };
+        let declare = shorthand::passive(ShortStr::try_from(queue.as_ref())?);
         self.call::<queue::DeclareOk>(channel, declare)
             .await
             .map(|ok| ok.message_count)

@@ -10,10 +10,12 @@ use tokio::time::{Instant, sleep};
 
 use super::message::{self, Message};
 use super::script::{NOTHING, OK, Script, Step, Verb};
-use crate::checks::steps::{dead_end, defaults_to_quorum, lacks_rights, unless_none_is_transient};
+use crate::checks::steps::{
+    TOO_BUSY, dead_end, defaults_to_quorum, lacks_rights, unless_none_is_transient,
+};
 use crate::connection::Confirm;
 use crate::event::{Event, SILENCE};
-use crate::{Connection, Context, Failure, ensure, verify};
+use crate::{Connection, Context, Failure, ensure, shorthand, verify};
 
 /// The channel of all steps but `publish` and `dead`.
 const MAIN: u16 = 1;
@@ -158,7 +160,7 @@ impl<'a> Player<'a> {
     /// A busy RabbitMQ gives up a new quorum queue after five seconds. That says nothing about the rule, so the
     /// declaration is repeated, until the check's deadline at most.
     async fn attempt(&mut self, step: &Step) -> Outcome {
-        let busy = |failure: &Failure| failure.to_string().contains("cluster_not_formed");
+        let busy = |failure: &Failure| failure.to_string().contains(TOO_BUSY);
         loop {
             match self.step(step).await {
                 Err(failure) if step.verb == Verb::Declare && busy(&failure) => {
@@ -233,11 +235,7 @@ impl<'a> Player<'a> {
 
     /// A round trip to the queue, so that the channel is done with what was sent before.
     async fn ask(&mut self) -> Result<queue::DeclareOk<'static>, Failure> {
-        let passive = queue::Declare {
-            queue: self.queue.clone(),
-            passive: true,
-            ..Default::default()
-        };
+        let passive = shorthand::passive(self.queue.clone());
         self.call(passive).await
     }
 }
@@ -280,10 +278,7 @@ impl Player<'_> {
         }
         declare.queue = ShortStr::default();
         // The runner does not know this name, so it cannot clean up.
-        let delete = queue::Delete {
-            queue: self.call::<queue::DeclareOk>(declare).await?.queue,
-            ..Default::default()
-        };
+        let delete = shorthand::delete(self.call::<queue::DeclareOk>(declare).await?.queue);
         self.call::<queue::DeleteOk>(delete).await.map(drop)
     }
 
@@ -342,10 +337,7 @@ impl Player<'_> {
     }
 
     async fn purge(&mut self) -> Outcome {
-        let purge = queue::Purge {
-            queue: self.queue.clone(),
-            ..Default::default()
-        };
+        let purge = shorthand::purge(self.queue.clone());
         let purged: queue::PurgeOk = self.call(purge).await?;
         Ok(purged.message_count.to_string())
     }
@@ -389,10 +381,7 @@ impl Player<'_> {
         let (client, properties) = (&mut self.client, message::properties(step)?);
         let mut nacked = Vec::new();
         for body in &step.words {
-            let publish = basic::Publish {
-                routing_key: self.queue.clone(),
-                ..Default::default()
-            };
+            let publish = shorthand::publish(self.queue.clone());
             client
                 .send_content(PUBLISHER, publish, &properties, body.as_bytes())
                 .await?;
@@ -576,10 +565,7 @@ impl Player<'_> {
     }
 
     async fn cancel(&mut self, step: &Step) -> Result<(), Failure> {
-        let cancel = basic::Cancel {
-            consumer_tag: ShortStr::try_from(step.first::<String>()?)?,
-            ..Default::default()
-        };
+        let cancel = shorthand::cancel(ShortStr::try_from(step.first::<String>()?)?);
         self.call::<basic::CancelOk>(cancel).await.map(drop)
     }
 
