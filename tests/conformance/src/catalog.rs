@@ -63,7 +63,7 @@ mod tests {
             }
             counts.to_vec()
         };
-        let of_brokers = [523, 144, 1, 0, 3, 0, 12, 36, 0];
+        let of_brokers = [523, 144, 1, 0, 3, 0, 12, 36, 10];
         assert_eq!(added(checks::all()), of_brokers, "{hint}");
         // No profile of a client is older than the first 123 checks, so they count as the oldest.
         assert_eq!(

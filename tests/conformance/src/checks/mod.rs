@@ -125,6 +125,8 @@ pub fn all() -> Vec<Check> {
         queue_arguments::checks(),
         queue_types::checks(),
         races::checks(),
+        races::crossed::checks(),
+        races::thousands::checks(),
         routing::checks(),
         tx::checks(),
         xml_rules::checks(),

@@ -3,18 +3,24 @@
 //! Either side may win a race, so each check accepts both results. A fault shows only if the timing
 //! is right, so each check plays several rounds.
 
+pub(super) mod crossed;
+mod ledger;
+pub(super) mod thousands;
+
 use std::cell::Cell;
 use std::time::Duration;
 
-use amqp_codec::{Method, MethodFields, MethodId, ShortStr, basic, channel, queue};
+use amqp_codec::{Method, MethodFields, MethodId, ShortStr, Table, basic, channel, queue};
 use futures_util::future::try_join;
 use tokio::time::{Instant, sleep};
 
+use super::steps::TOO_BUSY;
 use crate::check::Source::Spec;
-use crate::connection::ASKS;
+use crate::connection::{ASKS, Confirm};
 use crate::event::Event;
 use crate::harm::Harm;
-use crate::{Check, Connection, Context, Failure, check, extension};
+use crate::{Check, Connection, Context, Failure, check, extension, shorthand};
+use ledger::Ledger;
 
 type Outcome = Result<(), Failure>;
 
@@ -24,7 +30,7 @@ const BURST: u64 = 8;
 const NOT_FOUND: &str = "channel.close 404";
 
 /// What one connection does again and again, while another ends the queue.
-#[derive(Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Work {
     Get,
     Consume,
@@ -36,7 +42,7 @@ enum Work {
 }
 
 /// How the connection that has declared a queue ends it.
-#[derive(Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum End {
     Delete,
     CancelLastConsumer,
@@ -45,12 +51,23 @@ enum End {
     CutExclusive,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Alive,
+    Ending,
+    Gone,
+}
+
 /// The queue of one round. It is bound to the exchange by its own name.
 struct Round {
     queue: ShortStr<'static>,
     exchange: ShortStr<'static>,
     end: End,
-    is_over: Cell<bool>,
+    arguments: Table<'static>,
+    phase: Cell<Phase>,
+    /// How often the work has begun.
+    turns: Cell<u64>,
+    ledger: Ledger,
 }
 
 pub(super) fn checks() -> Vec<Check> {
@@ -134,7 +151,7 @@ pub(super) fn checks() -> Vec<Check> {
                 let (client, mut stalled, round) = stall(cx, End::Delete).await?;
                 round.end_queue(client).await?;
                 stalled.send(1, ASKS).await?;
-                expect_answer(&mut stalled, &[MethodId::BASIC_QOS_OK]).await
+                round.expect_answer(&mut stalled, &[MethodId::BASIC_QOS_OK]).await
             }),
     ]
 }
@@ -144,15 +161,11 @@ async fn work_while_it_ends(cx: &Context, work: Work) -> Outcome {
     let (mut worker, mut watcher) = (cx.open().await?, cx.open().await?);
     for (delay, end) in (0..ROUNDS).zip(ends.into_iter().cycle()) {
         let (round, owner) = Round::begin(cx, end, 1).await?;
-        round.prepare(work, &mut worker).await?;
+        // The owner's consumer may take one.
+        round.prepare(work, &mut worker, BURST + 1).await?;
         watcher.open_channel(1).await?;
-        let ending = async {
-            sleep(Duration::from_millis(delay)).await;
-            round.end_queue(owner).await?;
-            watcher.until_gone(1, &round.queue).await?;
-            round.is_over.set(true);
-            Ok(())
-        };
+
+        let ending = round.end_after(delay, owner, &mut watcher);
         try_join(ending, round.keep_working(work, &mut worker)).await?;
     }
     Ok(())
@@ -170,7 +183,7 @@ async fn successor_stays(cx: &Context, ends: [End; 2]) -> Outcome {
         sleep(Duration::from_millis(30)).await;
         client.publish(1, exchange, queue, "body").await?;
         client.expect_kept_delivery(1).await?;
-        cancel(&mut client, "successor").await?;
+        round.cancel(&mut client, "successor").await?;
         // An exclusive queue can outlast its connection for a moment, and lock out the teardown.
         if round.declaration().exclusive {
             round.delete_queue(&mut client).await?;
@@ -196,27 +209,46 @@ async fn stall(cx: &Context, end: End) -> Result<(Connection, Connection, Round)
 }
 
 impl Round {
-    /// Also returns the connection that owns the queue. It consumes, unless the queue is exclusive.
-    async fn begin(cx: &Context, end: End, prefetch: u16) -> Result<(Self, Connection), Failure> {
-        let round = Self {
+    fn new(cx: &Context, end: End) -> Self {
+        Self {
             queue: cx.queue("race"),
             exchange: cx.exchange("race"),
             end,
-            is_over: Cell::new(false),
-        };
-        let (queue, exchange) = (&round.queue, &round.exchange);
-        let mut owner = cx.open_channel().await?;
-        owner.declare_exchange(1, exchange, "direct").await?;
-        owner.send(1, round.declaration()).await?;
-        owner.expect::<queue::DeclareOk>(1).await?;
-        owner.bind_queue(1, queue, exchange, queue).await?;
+            arguments: Table::EMPTY,
+            phase: Cell::new(Phase::Alive),
+            turns: Cell::new(0),
+            ledger: Ledger::default(),
+        }
+    }
+
+    /// Also returns the connection that owns the queue. It consumes, unless the queue is exclusive.
+    async fn begin(cx: &Context, end: End, prefetch: u16) -> Result<(Self, Connection), Failure> {
+        let round = Self::new(cx, end);
+        let mut owner = round.declare(cx).await?;
         if !round.declaration().exclusive {
-            let mut qos: basic::Qos = ASKS;
-            qos.prefetch_count = prefetch;
-            owner.call::<basic::QosOk>(1, qos).await?;
-            owner.consume(1, queue, "last", false).await?;
+            round.consume(&mut owner, prefetch).await?;
         }
         Ok((round, owner))
+    }
+
+    /// Declares and binds the queue on a new connection.
+    async fn declare(&self, cx: &Context) -> Result<Connection, Failure> {
+        let (queue, exchange) = (&self.queue, &self.exchange);
+        loop {
+            let mut owner = cx.open_channel().await?;
+            owner.declare_exchange(1, exchange, "direct").await?;
+            match owner.call::<queue::DeclareOk>(1, self.declaration()).await {
+                Err(failure) if failure.to_string().contains(TOO_BUSY) => continue,
+                declared => declared?,
+            };
+            owner.bind_queue(1, queue, exchange, queue).await?;
+            return Ok(owner);
+        }
+    }
+
+    async fn consume(&self, owner: &mut Connection, prefetch: u16) -> Outcome {
+        limit_prefetch(owner, prefetch).await?;
+        owner.consume(1, &self.queue, "last", false).await
     }
 
     fn declaration(&self) -> queue::Declare<'static> {
@@ -226,14 +258,25 @@ impl Round {
             durable: !exclusive,
             exclusive,
             auto_delete: matches!(self.end, End::CancelLastConsumer | End::CutLastConsumer),
+            arguments: self.arguments.clone(),
             ..Default::default()
         }
+    }
+
+    /// Ends the queue after so many milliseconds, and waits until it is gone.
+    async fn end_after(&self, delay: u64, owner: Connection, watcher: &mut Connection) -> Outcome {
+        sleep(Duration::from_millis(delay)).await;
+        self.phase.set(Phase::Ending);
+        self.end_queue(owner).await?;
+        watcher.until_gone(1, &self.queue).await?;
+        self.phase.set(Phase::Gone);
+        Ok(())
     }
 
     async fn end_queue(&self, mut owner: Connection) -> Outcome {
         match self.end {
             End::Delete => self.delete_queue(&mut owner).await?,
-            End::CancelLastConsumer => cancel(&mut owner, "last").await?,
+            End::CancelLastConsumer => self.cancel(&mut owner, "last").await?,
             End::CloseExclusive => {}
             End::CutLastConsumer | End::CutExclusive => {
                 owner.abandon();
@@ -244,12 +287,10 @@ impl Round {
     }
 
     async fn delete_queue(&self, client: &mut Connection) -> Outcome {
-        let delete = queue::Delete {
-            queue: self.queue.clone(),
-            ..Default::default()
-        };
+        let delete = shorthand::delete(self.queue.clone());
         client.send(1, delete).await?;
-        expect_answer(client, &[MethodId::QUEUE_DELETE_OK]).await
+        self.expect_answer(client, &[MethodId::QUEUE_DELETE_OK])
+            .await
     }
 
     /// Declares the queue and consumes from it. Begins again while the old queue is in the way.
@@ -272,74 +313,99 @@ impl Round {
         }
     }
 
-    async fn prepare(&self, work: Work, worker: &mut Connection) -> Outcome {
+    async fn prepare(&self, work: Work, worker: &mut Connection, backlog: u64) -> Outcome {
         worker.open_channel(1).await?;
-        // The owner's consumer may take one.
-        for _ in 0..=BURST {
-            worker.publish(1, "", &self.queue, "body").await?;
+        for body in (0..backlog).map(|_| self.ledger.next_body()) {
+            worker.publish(1, "", &self.queue, body).await?;
         }
         match work {
             Work::Publish => worker.confirm_select(1).await?,
             Work::Commit => worker.tx_select(1).await?,
-            Work::Settle => {
-                for _ in 0..BURST {
-                    worker.expect_get_with(1, self.get()).await?;
-                }
-            }
+            Work::Settle => self.hold(worker).await?,
             Work::Get | Work::Consume | Work::Purge | Work::Bind => {}
+        }
+        Ok(())
+    }
+
+    async fn hold(&self, getter: &mut Connection) -> Outcome {
+        let get = shorthand::get(self.queue.clone());
+        for _ in 0..BURST {
+            let got = getter.expect_get_with(1, get.clone()).await?;
+            self.ledger.hand_out(&got.body)?;
         }
         Ok(())
     }
 
     /// Works until the queue is gone, and once more. Leaves channel 1 closed.
     async fn keep_working(&self, work: Work, worker: &mut Connection) -> Outcome {
-        let refusal: Option<&str> = match work {
+        let refusal = match work {
             Work::Get | Work::Consume | Work::Purge | Work::Bind => Some(NOT_FOUND),
             Work::Commit => Some("channel.close 406"),
             Work::Publish | Work::Settle => None,
         };
-        for turn in 0.. {
-            let is_last: bool = self.is_over.get();
-            match self.work_once(work, worker, turn).await {
-                Ok(()) if is_last => return worker.close_channel(1).await,
-                Err(failure) if refusal == Some(&failure.found) => break,
+        loop {
+            let is_last = self.phase.get() == Phase::Gone;
+            match self.work_once(work, worker).await {
+                Ok(()) if is_last => {
+                    let needs_queue = refusal == Some(NOT_FOUND);
+                    self.ledger.forbid(needs_queue, "success after the end")?;
+                    return worker.close_channel(1).await;
+                }
+                Err(failure) if refusal == Some(&failure.found) => {
+                    let is_early = self.phase.get() == Phase::Alive;
+                    self.ledger.forbid(is_early, "a refusal before the end")?;
+                    return worker.send(1, channel::CloseOk {}).await;
+                }
                 outcome => outcome?,
             }
         }
-        worker.send(1, channel::CloseOk {}).await
     }
 
-    async fn work_once(&self, work: Work, worker: &mut Connection, turn: u64) -> Outcome {
+    async fn work_once(&self, work: Work, worker: &mut Connection) -> Outcome {
+        let turn = self.turns.replace(self.turns.get() + 1);
         let (queue, exchange) = (&self.queue, &self.exchange);
         match work {
             Work::Get => {
                 let answers = [MethodId::BASIC_GET_OK, MethodId::BASIC_GET_EMPTY];
-                burst(worker, self.get(), &answers).await
+                let get = shorthand::get(queue.clone());
+                self.burst(worker, get, &answers).await
+            }
+            // The observer judges what comes before consume-ok.
+            Work::Consume if self.ledger.is_strict => {
+                let consume = shorthand::consume(queue.clone(), ShortStr::from_static("racing"));
+                worker.send(1, consume).await?;
+                let answer = [MethodId::BASIC_CONSUME_OK];
+                self.expect_answer(worker, &answer).await?;
+                self.cancel(worker, "racing").await
             }
             Work::Consume => {
                 worker.consume(1, queue, "racing", false).await?;
-                cancel(worker, "racing").await
+                self.cancel(worker, "racing").await
             }
             Work::Purge => {
-                let purge = queue::Purge {
-                    queue: queue.clone(),
-                    ..Default::default()
-                };
-                burst(worker, purge, &[MethodId::QUEUE_PURGE_OK]).await
+                let purge = shorthand::purge(queue.clone());
+                self.burst(worker, purge, &[MethodId::QUEUE_PURGE_OK]).await
             }
             Work::Bind => {
-                let key: String = turn.to_string();
+                let key = turn.to_string();
                 worker.bind_queue(1, queue, exchange, key).await
             }
             Work::Publish => {
-                for _ in 0..BURST {
-                    worker.publish(1, exchange, queue, "body").await?;
+                let began = self.phase.get();
+                for body in (0..BURST).map(|_| self.ledger.next_body()) {
+                    worker.publish(1, exchange, queue, body).await?;
                 }
                 let (done, last) = (turn * BURST, (turn + 1) * BURST);
-                worker.expect_confirms_after(1, done, last).await.map(drop)
+                let confirms = worker.expect_confirms_after(1, done, last).await?;
+
+                let is_nacked = confirms.values().any(|confirm| *confirm == Confirm::Nack);
+                let has_raced = began != Phase::Gone && self.phase.get() != Phase::Alive;
+                self.ledger
+                    .forbid(is_nacked && !has_raced, "a nack before or after the end")
             }
             Work::Commit => {
-                worker.publish(1, exchange, queue, "body").await?;
+                let body = self.ledger.next_body();
+                worker.publish(1, exchange, queue, body).await?;
                 worker.tx_commit(1).await
             }
             Work::Settle => {
@@ -358,47 +424,45 @@ impl Round {
         }
     }
 
-    fn get(&self) -> basic::Get<'static> {
-        basic::Get {
-            queue: self.queue.clone(),
-            ..Default::default()
+    /// Sends a request many times before it reads the first answer.
+    async fn burst<M>(&self, client: &mut Connection, request: M, answers: &[MethodId]) -> Outcome
+    where
+        M: MethodFields + Clone,
+    {
+        for _ in 0..BURST {
+            client.send(1, request.clone()).await?;
+        }
+        for _ in 0..BURST {
+            self.expect_answer(client, answers).await?;
+        }
+        Ok(())
+    }
+
+    async fn cancel(&self, client: &mut Connection, tag: &'static str) -> Outcome {
+        let cancel = shorthand::cancel(ShortStr::from_static(tag));
+        client.send(1, cancel).await?;
+        self.expect_answer(client, &[MethodId::BASIC_CANCEL_OK])
+            .await
+    }
+
+    /// Expects one of these methods on channel 1. Only the ledger and the observer see contents,
+    /// and what a consumer may be sent at any time.
+    async fn expect_answer(&self, client: &mut Connection, answers: &[MethodId]) -> Outcome {
+        loop {
+            let event = client.next_on(1).await;
+            self.ledger.read(&event)?;
+            match event.method() {
+                Some(method) if answers.contains(&method.id()) => return Ok(()),
+                Some(Method::BasicDeliver(_) | Method::BasicCancel(_)) => {}
+                None if matches!(event, Event::Frame(_)) => {}
+                _ => return Err(Failure::unexpected(answers[0], &event)),
+            }
         }
     }
 }
 
-/// Sends a request many times before it reads the first answer.
-async fn burst<M>(client: &mut Connection, request: M, answers: &[MethodId]) -> Outcome
-where
-    M: MethodFields + Clone,
-{
-    for _ in 0..BURST {
-        client.send(1, request.clone()).await?;
-    }
-    for _ in 0..BURST {
-        expect_answer(client, answers).await?;
-    }
-    Ok(())
-}
-
-async fn cancel(client: &mut Connection, tag: &'static str) -> Outcome {
-    let cancel = basic::Cancel {
-        consumer_tag: ShortStr::from_static(tag),
-        ..Default::default()
-    };
-    client.send(1, cancel).await?;
-    expect_answer(client, &[MethodId::BASIC_CANCEL_OK]).await
-}
-
-/// Expects one of these methods on channel 1. Leaves out contents, which the observer checks, and
-/// what a consumer may be sent at any time.
-async fn expect_answer(client: &mut Connection, answers: &[MethodId]) -> Outcome {
-    loop {
-        let event = client.next_on(1).await;
-        match event.method() {
-            Some(method) if answers.contains(&method.id()) => return Ok(()),
-            Some(Method::BasicDeliver(_) | Method::BasicCancel(_)) => {}
-            None if matches!(event, Event::Frame(_)) => {}
-            _ => return Err(Failure::unexpected(answers[0], &event)),
-        }
-    }
+async fn limit_prefetch(client: &mut Connection, count: u16) -> Outcome {
+    let mut qos = ASKS;
+    qos.prefetch_count = count;
+    client.call::<basic::QosOk>(1, qos).await.map(drop)
 }

@@ -63,7 +63,7 @@ fn demands(report: &Report) -> Vec<Demand> {
             _ => None,
         };
         let demand: &mut Demand = demands.entry(queue_type).or_insert(Demand::USUAL);
-        if check.is_large && queue_type.is_some() {
+        if check.name.contains("/large-backlog") {
             *demand = LARGE;
         }
         demand.queue_type = queue_type;

@@ -1,7 +1,8 @@
 //! Every check passes or is a profiled deviation, with its messages whole and in pieces; each run finds the same, and
 //! nothing of it stays behind.
 //!
-//! `AMQP_CONFORMANCE=long` has RabbitMQ 4.3 checked twice in a row, and twice side by side.
+//! `AMQP_CONFORMANCE=long` has RabbitMQ 4.3 checked twice in a row, and twice side by side. It also adds
+//! the slowest checks.
 
 use std::collections::BTreeMap;
 

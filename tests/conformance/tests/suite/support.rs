@@ -21,9 +21,16 @@ pub(crate) async fn target(broker: &Broker) -> Target {
     Target::parse(&vhost.uri).expect("the harness makes URIs")
 }
 
-/// Runs the whole suite.
+/// Runs the whole suite. The slowest checks need `AMQP_CONFORMANCE=long`.
 pub(crate) async fn run(target: &Target, profile: &Profile, options: &Options) -> Vec<CheckResult> {
-    let checks: Vec<Rc<Check>> = checks::all().into_iter().map(Rc::new).collect();
+    const SLOW: [&str; 3] = ["/races", "/scale-", "/large-backlog-"];
+    let is_long = std::env::var_os("AMQP_CONFORMANCE").is_some();
+    let is_wanted = |check: &Check| is_long || !SLOW.iter().any(|part| check.name.contains(part));
+    let checks = checks::all()
+        .into_iter()
+        .filter(is_wanted)
+        .map(Rc::new)
+        .collect();
     let found = runner::run(checks, target, Some(profile), options, |_| {}).await;
     found.results
 }

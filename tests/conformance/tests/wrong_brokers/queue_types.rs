@@ -67,6 +67,7 @@ fn declarations() -> Vec<WrongBroker> {
             "queue.stream/purge-refused",
             "queue.classic/large-backlog",
             "queue.quorum/large-backlog",
+            "queue.classic/large-backlog-with-priorities",
         ]),
     ]
 }

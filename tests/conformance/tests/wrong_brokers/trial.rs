@@ -59,7 +59,7 @@ fn side_by_side(
 
 /// The check passes without the fault and fails with it, at the same patience.
 async fn holds(check: &'static str, fault: &Fault) -> Result<(), String> {
-    if !conforms(check) {
+    if !conforms(check) && !is_up_to_timing(check) {
         return Err(format!("{check}: the node is not known to pass it"));
     }
     let node = &Node::of(check).await;
@@ -121,6 +121,8 @@ fn conforms(check: &str) -> bool {
 /// What a check is held against.
 enum Node {
     Shared(SocketAddr),
+    /// For checks that RabbitMQ passes only with luck.
+    InMemory(amqp_broker::Broker),
     /// For checks that hurt, one at a time.
     Hurt(MutexGuard<'static, Option<Broker>>),
 }
@@ -128,6 +130,9 @@ enum Node {
 impl Node {
     async fn of(check: &str) -> Self {
         static HURT: Mutex<Option<Broker>> = Mutex::const_new(None);
+        if is_up_to_timing(check) {
+            return Self::InMemory(amqp_broker::Broker::start().await.expect("a free port"));
+        }
         if !checks::all().iter().any(|it| it.name == check && it.hurts) {
             return Self::Shared(Broker::shared(VERSION).await.address());
         }
@@ -141,13 +146,14 @@ impl Node {
     fn address(&self) -> SocketAddr {
         match self {
             Self::Shared(address) => *address,
+            Self::InMemory(broker) => broker.address(),
             Self::Hurt(node) => node.as_ref().expect("it was just started").address(),
         }
     }
 
     fn operator(&self) -> Option<Control> {
         match self {
-            Self::Shared(_) => None,
+            Self::Shared(_) | Self::InMemory(_) => None,
             Self::Hurt(node) => {
                 let node = node.as_ref()?.clone();
                 Some(Control::new(move |what, vhost| {
@@ -211,7 +217,7 @@ pub(crate) fn every_check_can_pass(passed: &BTreeSet<&str>) -> Result<(), Failed
     let missing: Vec<&str> = all
         .iter()
         .map(|check| check.name)
-        .filter(|name| !passed.contains(name) && deviates(name))
+        .filter(|name| !passed.contains(name) && deviates(name) && !is_up_to_timing(name))
         .collect();
     match missing.is_empty() {
         true => Ok(()),
@@ -219,12 +225,19 @@ pub(crate) fn every_check_can_pass(passed: &BTreeSet<&str>) -> Result<(), Failed
     }
 }
 
+static PROFILE: LazyLock<Profile> = LazyLock::new(|| {
+    let profile = Profile::load(&format!("rabbitmq-{VERSION}"), &checks::all());
+    profile.expect("a built-in profile")
+});
+
 fn deviates(check: &str) -> bool {
-    static PROFILE: LazyLock<Profile> = LazyLock::new(|| {
-        let profile = Profile::load(&format!("rabbitmq-{VERSION}"), &checks::all());
-        profile.expect("a built-in profile")
-    });
     PROFILE.deviation(check).is_some()
+}
+
+fn is_up_to_timing(check: &str) -> bool {
+    PROFILE
+        .deviation(check)
+        .is_some_and(|deviation| deviation.covers("passes"))
 }
 
 /// There are enough of them, and no two have a name in common.

@@ -1,0 +1,63 @@
+//! What went into the queue of a race and what came out, to tell which results can be right.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+
+use amqp_codec::{Method, frame};
+
+use super::Outcome;
+use crate::ensure;
+use crate::event::Event;
+
+/// What each failure of a ledger expects.
+pub(super) const POSSIBLE: &str = "a possible result";
+
+#[derive(Default)]
+pub(super) struct Ledger {
+    /// The checks of edition 8 forbid nothing.
+    pub(super) is_strict: bool,
+    /// How many deliveries may come back to the queue, and be handed out again.
+    pub(super) returning: u32,
+    /// The bodies are the numbers below this one.
+    published: Cell<u32>,
+    /// How many messages were handed out or purged.
+    taken: Cell<u32>,
+    handed_out: RefCell<BTreeSet<u32>>,
+}
+
+impl Ledger {
+    pub(super) fn next_body(&self) -> String {
+        self.published.replace(self.published.get() + 1).to_string()
+    }
+
+    pub(super) fn forbid(&self, has_happened: bool, what: &str) -> Outcome {
+        ensure(!(self.is_strict && has_happened), POSSIBLE, what)
+    }
+
+    pub(super) fn hand_out(&self, body: &[u8]) -> Outcome {
+        let number = String::from_utf8_lossy(body).parse().unwrap_or(u32::MAX);
+        self.forbid(number >= self.published.get(), "an invented message")?;
+        // A reader holds the first messages.
+        let is_new = self.handed_out.borrow_mut().insert(number);
+        self.forbid(!is_new && number >= self.returning, "a message twice")?;
+        self.take(1)
+    }
+
+    fn take(&self, count: u32) -> Outcome {
+        self.taken.set(self.taken.get().saturating_add(count));
+        let stock = self.published.get() + self.returning;
+        self.forbid(self.taken.get() > stock, "more messages than there were")
+    }
+
+    pub(super) fn read(&self, event: &Event) -> Outcome {
+        match (event, event.method()) {
+            (Event::Frame(body), _) if body.kind == frame::BODY => self.hand_out(&body.payload),
+            (_, Some(Method::QueuePurgeOk(ok))) => self.take(ok.message_count),
+            // A queue may count its messages before it stops handing them out.
+            (_, Some(Method::QueueDeleteOk(ok))) => {
+                self.forbid(ok.message_count > self.published.get(), "too many deleted")
+            }
+            _ => Ok(()),
+        }
+    }
+}
