@@ -4,7 +4,7 @@
 //! is right, so each check plays several rounds.
 
 pub(super) mod crossed;
-mod ledger;
+mod stock;
 pub(super) mod thousands;
 
 use std::cell::Cell;
@@ -20,7 +20,7 @@ use crate::connection::{ASKS, Confirm};
 use crate::event::Event;
 use crate::harm::Harm;
 use crate::{Check, Connection, Context, Failure, check, extension, shorthand};
-use ledger::Ledger;
+use stock::Stock;
 
 type Outcome = Result<(), Failure>;
 
@@ -67,7 +67,7 @@ struct Round {
     phase: Cell<Phase>,
     /// How often the work has begun.
     turns: Cell<u64>,
-    ledger: Ledger,
+    stock: Stock,
 }
 
 pub(super) fn checks() -> Vec<Check> {
@@ -217,7 +217,7 @@ impl Round {
             arguments: Table::EMPTY,
             phase: Cell::new(Phase::Alive),
             turns: Cell::new(0),
-            ledger: Ledger::default(),
+            stock: Stock::default(),
         }
     }
 
@@ -315,7 +315,7 @@ impl Round {
 
     async fn prepare(&self, work: Work, worker: &mut Connection, backlog: u64) -> Outcome {
         worker.open_channel(1).await?;
-        for body in (0..backlog).map(|_| self.ledger.next_body()) {
+        for body in (0..backlog).map(|_| self.stock.next_body()) {
             worker.publish(1, "", &self.queue, body).await?;
         }
         match work {
@@ -331,7 +331,7 @@ impl Round {
         let get = shorthand::get(self.queue.clone());
         for _ in 0..BURST {
             let got = getter.expect_get_with(1, get.clone()).await?;
-            self.ledger.hand_out(&got.body)?;
+            self.stock.hand_out(&got.body)?;
         }
         Ok(())
     }
@@ -348,12 +348,12 @@ impl Round {
             match self.work_once(work, worker).await {
                 Ok(()) if is_last => {
                     let needs_queue = refusal == Some(NOT_FOUND);
-                    self.ledger.forbid(needs_queue, "success after the end")?;
+                    self.stock.forbid(needs_queue, "success after the end")?;
                     return worker.close_channel(1).await;
                 }
                 Err(failure) if refusal == Some(&failure.found) => {
                     let is_early = self.phase.get() == Phase::Alive;
-                    self.ledger.forbid(is_early, "a refusal before the end")?;
+                    self.stock.forbid(is_early, "a refusal before the end")?;
                     return worker.send(1, channel::CloseOk {}).await;
                 }
                 outcome => outcome?,
@@ -371,7 +371,7 @@ impl Round {
                 self.burst(worker, get, &answers).await
             }
             // The observer judges what comes before consume-ok.
-            Work::Consume if self.ledger.is_strict => {
+            Work::Consume if self.stock.is_strict => {
                 let consume = shorthand::consume(queue.clone(), ShortStr::from_static("racing"));
                 worker.send(1, consume).await?;
                 let answer = [MethodId::BASIC_CONSUME_OK];
@@ -392,7 +392,7 @@ impl Round {
             }
             Work::Publish => {
                 let began = self.phase.get();
-                for body in (0..BURST).map(|_| self.ledger.next_body()) {
+                for body in (0..BURST).map(|_| self.stock.next_body()) {
                     worker.publish(1, exchange, queue, body).await?;
                 }
                 let (done, last) = (turn * BURST, (turn + 1) * BURST);
@@ -400,11 +400,11 @@ impl Round {
 
                 let is_nacked = confirms.values().any(|confirm| *confirm == Confirm::Nack);
                 let has_raced = began != Phase::Gone && self.phase.get() != Phase::Alive;
-                self.ledger
+                self.stock
                     .forbid(is_nacked && !has_raced, "a nack before or after the end")
             }
             Work::Commit => {
-                let body = self.ledger.next_body();
+                let body = self.stock.next_body();
                 worker.publish(1, exchange, queue, body).await?;
                 worker.tx_commit(1).await
             }
@@ -445,12 +445,12 @@ impl Round {
             .await
     }
 
-    /// Expects one of these methods on channel 1. Only the ledger and the observer see contents,
+    /// Expects one of these methods on channel 1. Only `stock` and the observer see contents,
     /// and what a consumer may be sent at any time.
     async fn expect_answer(&self, client: &mut Connection, answers: &[MethodId]) -> Outcome {
         loop {
             let event = client.next_on(1).await;
-            self.ledger.read(&event)?;
+            self.stock.read(&event)?;
             match event.method() {
                 Some(method) if answers.contains(&method.id()) => return Ok(()),
                 Some(Method::BasicDeliver(_) | Method::BasicCancel(_)) => {}

@@ -1,9 +1,9 @@
-//! Each race on each type of queue and in each state, judged by a strict [`Ledger`](super::Ledger).
+//! Each race on each type of queue and in each state, held against its [`Stock`](super::Stock).
 
 use futures_util::future::{FutureExt as _, try_join};
 
 use super::Work::{self, Bind, Commit, Consume, Get, Publish, Purge, Settle};
-use super::ledger::POSSIBLE;
+use super::stock::POSSIBLE;
 use super::{BURST, End, Outcome, Round, limit_prefetch};
 use crate::harm::Harm;
 use crate::{Check, Context, check, ensure};
@@ -78,8 +78,8 @@ async fn play_all(cx: &Context, kind: &str) -> Outcome {
 async fn play(cx: &Context, kind: &str, work: Work, state: State, number: u64) -> Outcome {
     let (backlog, reader, end) = state;
     let mut round = Round::new(cx, end);
-    round.ledger.is_strict = true;
-    round.ledger.returning = u32::from(if end == End::Delete { 0 } else { PREFETCH });
+    round.stock.is_strict = true;
+    round.stock.returning = u32::from(if end == End::Delete { 0 } else { PREFETCH });
     round.arguments.insert("x-queue-type", kind)?;
     if kind == "classic" && number % 2 == 1 {
         round.arguments.insert("x-max-priority", 2)?;

@@ -9,11 +9,11 @@ use super::Outcome;
 use crate::ensure;
 use crate::event::Event;
 
-/// What each failure of a ledger expects.
+/// What each of these failures expects.
 pub(super) const POSSIBLE: &str = "a possible result";
 
 #[derive(Default)]
-pub(super) struct Ledger {
+pub(super) struct Stock {
     /// The checks of edition 8 forbid nothing.
     pub(super) is_strict: bool,
     /// How many deliveries may come back to the queue, and be handed out again.
@@ -25,7 +25,7 @@ pub(super) struct Ledger {
     handed_out: RefCell<BTreeSet<u32>>,
 }
 
-impl Ledger {
+impl Stock {
     pub(super) fn next_body(&self) -> String {
         self.published.replace(self.published.get() + 1).to_string()
     }
@@ -45,8 +45,8 @@ impl Ledger {
 
     fn take(&self, count: u32) -> Outcome {
         self.taken.set(self.taken.get().saturating_add(count));
-        let stock = self.published.get() + self.returning;
-        self.forbid(self.taken.get() > stock, "more messages than there were")
+        let most = self.published.get() + self.returning;
+        self.forbid(self.taken.get() > most, "more messages than there were")
     }
 
     pub(super) fn read(&self, event: &Event) -> Outcome {
