@@ -41,7 +41,7 @@ fn endings() -> Vec<WrongBroker> {
     ]
 }
 
-/// Each breaks one rule of the ledger.
+/// Each breaks one rule of a strict race.
 fn impossible_results() -> Vec<WrongBroker> {
     vec![
         wrong("races/purges-a-missing-queue", {
