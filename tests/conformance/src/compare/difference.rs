@@ -3,7 +3,7 @@
 use super::case::Case;
 use super::features::Features;
 use super::kind::{Class, Kind};
-use super::sequence::QueueType;
+use super::sequence::{ODD_NAMES, QueueType};
 
 #[derive(Debug, Clone)]
 pub(crate) struct Difference {
@@ -41,16 +41,31 @@ impl Difference {
     pub(super) fn group(&self) -> Group {
         Group {
             is_minor: self.is_minor(),
-            symptom: self.symptom.clone(),
+            symptom: self.essence(),
             place: self.place,
             edge: self.edge.clone(),
         }
     }
 
+    /// The symptom, without the method if that has an odd name: a broker usually has one fault with
+    /// such a name in all methods.
+    fn essence(&self) -> Kind {
+        match self.has_odd_name() {
+            true => Kind::new(self.symptom.class),
+            false => self.symptom.clone(),
+        }
+    }
+
+    fn has_odd_name(&self) -> bool {
+        (self.edge.as_deref()).is_some_and(|edge| ODD_NAMES.contains(&edge))
+    }
+
     /// It is never a bare class, which would hide or accept every difference of that class.
     pub(super) fn kind(&self) -> Kind {
-        let words = self.features.iter().copied().chain(self.edge.as_deref());
-        let kind = self.symptom.clone().with(words);
+        let features = self.features.iter().filter(|_| !self.has_odd_name());
+        let kind = self
+            .essence()
+            .with(features.copied().chain(self.edge.as_deref()));
         match kind.is_bare() {
             true => kind.with([self.moment.as_str()]),
             false => kind,
@@ -59,13 +74,14 @@ impl Difference {
 
     /// The narrowest kind that it may be of.
     pub(super) fn narrowest_kind(&self) -> Kind {
-        let words = self.other_words.iter().copied();
-        self.kind().with(words).with([self.moment.as_str()])
+        let words = self.other_words.iter().chain(&self.features).copied();
+        let kind = self.symptom.clone().with(words).with(self.edge.as_deref());
+        kind.with([self.moment.as_str()])
     }
 
     /// Whether the other one is an example of this one's kind. An edge value explains only itself.
     pub(super) fn stands_for(&self, other: &Self) -> bool {
-        self.symptom.covers(&other.symptom)
+        self.essence().covers(&other.symptom)
             && (self.edge.is_none() || self.edge == other.edge)
             && self.kind().covers(&other.narrowest_kind())
     }

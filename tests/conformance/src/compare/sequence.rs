@@ -115,11 +115,16 @@ pub(super) struct Trial {
     pub(super) features: &'static [&'static str],
 }
 
+/// The subjects of the trials that put a name into some field.
+#[rustfmt::skip]
+pub(super) const ODD_NAMES: [&str; 7] =
+    ["name", "long-name", "empty-name", "reply-queue", "reply-address", "made-queue", "made-tag"];
+
 impl Trial {
     /// Whether these moves, in words, have its value. A name or a type cannot be left out.
     pub(super) fn is_sent_in(self, moves: &[String]) -> bool {
-        ["name", "long-name", "empty-name", "exchange-type"].contains(&self.subject)
-            || !self.features.is_empty()
+        ODD_NAMES.contains(&self.subject)
+            || self.subject == "exchange-type"
             || moves.iter().any(|text| text.contains(self.subject))
     }
 }

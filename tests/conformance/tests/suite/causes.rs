@@ -5,6 +5,7 @@ use amqp_codec::{Method, MethodId, ReplyCode, basic, channel, queue, short};
 use amqp_tests::wrong::{Fault, Unit, drops, frames, rewrites, serve};
 
 use crate::compare::{behind, compare};
+use crate::fuzz::refusing;
 
 /// The indented names at the end of a report, without their remarks.
 fn kinds(text: &str) -> Vec<&str> {
@@ -152,4 +153,23 @@ async fn what_is_unreduced_comes_last_in_two_lines() {
                 .is_some_and(|kind| kind.starts_with("messages:")),
         "{text}"
     );
+}
+
+/// Seed 3 has a long name in queue.declare and in basic.consume.
+#[tokio::test]
+async fn an_odd_name_has_one_entry_whichever_method_it_is_in() {
+    let (_broker, address) = behind(refusing(|method| match method {
+        Method::QueueDeclare(declare) => declare.queue.len() > 200,
+        Method::BasicConsume(consume) => consume.consumer_tag.len() > 200,
+        _ => false,
+    }))
+    .await;
+    let run =
+        format!("amqp://{address} --like 4.0 --seed 3 --sequences 1 --only= --reduce-seconds 600");
+    let (_, text) = compare(&run).await;
+    assert_eq!(kinds(&text), ["answer:long-name"], "{text}");
+
+    let (status, text) = accepting("answer:queue.declare+long-name", &run).await;
+    assert!(status == 1 && text.contains("basic.consume"), "{text}");
+    assert_eq!(accepting("answer:long-name", &run).await.0, 0);
 }
