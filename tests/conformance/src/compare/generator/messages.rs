@@ -31,12 +31,12 @@ pub(super) struct Style {
 
 impl Style {
     pub(super) fn new(dice: &mut Dice, theme: Theme, pool: &[Value<'static>]) -> Self {
-        let (priorities, copies) = match theme {
-            Theme::Queues => (Usually, Sometimes),
-            Theme::DeadLetters => (Sometimes, Often),
-            _ => (Sometimes, Sometimes),
+        let (priorities, copies, rich) = match theme {
+            Theme::Queues => (Usually, Sometimes, Seldom),
+            Theme::DeadLetters => (Seldom, Often, Never),
+            Theme::Content => (Always, Sometimes, Always),
+            _ => (Sometimes, Sometimes, Seldom),
         };
-        let is_rich = theme == Theme::Content || dice.roll(Seldom);
         let is_decimal = |value: &Value<'_>| matches!(value, Value::Decimal(_));
         let (decimals, mut values): (Vec<_>, Vec<_>) = pool.iter().cloned().partition(is_decimal);
         if dice.roll(Sometimes) {
@@ -44,13 +44,13 @@ impl Style {
         }
 
         Self {
-            priorities: match is_rich || dice.roll(priorities) {
+            priorities: match dice.roll(priorities) {
                 true => vec![0, 1, 4, 5, 9, 40, dice.pick(&pool::numbers())],
                 false => Vec::new(),
             },
-            expirations: is_rich || dice.roll(Sometimes),
+            expirations: theme == Theme::Content || dice.roll(Sometimes),
             copies: dice.roll(copies),
-            is_rich,
+            is_rich: dice.roll(rich),
             routed_values: vec![
                 1.into(),
                 Value::I64(1),

@@ -240,11 +240,11 @@ fn add_features(dice: &mut Dice, queue_type: QueueType, table: &mut Table<'stati
 
 /// A client can reject messages in any queue. This adds another way to die.
 fn add_cause_of_death(dice: &mut Dice, queue_type: QueueType, table: &mut Table<'static>) {
-    match dice.below(10) {
+    match dice.below(12) {
         0 | 1 => set(table, "x-message-ttl", 0),
         2 | 3 => set(table, "x-max-length", dice.pick(&[0, 1, 2])),
-        4..7 => set(table, "x-max-length-bytes", ROOMY),
-        7 if queue_type == QueueType::Quorum => set(table, "x-delivery-limit", dice.pick(&[0, 1])),
+        4..10 => set(table, "x-max-length-bytes", ROOMY),
+        10 if queue_type == QueueType::Quorum => set(table, "x-delivery-limit", dice.pick(&[0, 1])),
         _ => {}
     }
 }
