@@ -1,7 +1,7 @@
 #![cfg_attr(feature = "broker", doc = include_str!("../README.md"))]
 #![cfg_attr(
     not(feature = "broker"),
-    doc = "The server side of AMQP 0-9-1, for authors of brokers: see [`protocol`]."
+    doc = "Without the feature `broker`, this crate only re-exports `amqp_codec::server` as [`protocol`]."
 )]
 #![forbid(unsafe_code)]
 // docs.rs shows which feature an item needs.

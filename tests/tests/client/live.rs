@@ -239,21 +239,13 @@ async fn overdue(node: &Broker, client: &Client, queue: QueueDeclare) -> Interru
     let Some(Item::Interrupted(interruption)) = item else {
         panic!("{item:?}");
     };
-    println!("late ack: {:?}", delivery.ack());
+    assert_eq!(delivery.ack(), Settled::ComesAgain);
     drop(delivery);
-    // On 4.3 the late ack is valid.
-    client
-        .publisher()
-        .publish("", "slow", message("coffee"))
-        .await
-        .unwrap();
-    loop {
-        let delivery = next(&mut subscription).await;
-        assert_eq!(delivery.ack(), Settled::Sent);
-        if delivery.body() == b"coffee" {
-            break;
-        }
-    }
+
+    let again = next(&mut subscription).await;
+    assert!(again.body() == b"tea" && again.redelivered(), "{again:?}");
+    assert_eq!(again.ack(), Settled::Sent);
+    drop(again);
     client.close().await.unwrap();
     assert!(
         amqp_tests::drain(node.address(), "/", "slow")
