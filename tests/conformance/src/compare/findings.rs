@@ -61,17 +61,23 @@ impl Findings {
         familiar
     }
 
-    pub(super) fn examples(&self, group: Group) -> impl Iterator<Item = &Difference> {
-        let examples = self.kinds.values().map(|finding| &finding.example);
-        examples.filter(move |example| example.group() == group)
+    fn of_group(&self, group: Group) -> impl Iterator<Item = &Finding> {
+        let findings = self.kinds.values();
+        findings.filter(move |finding| finding.example.group() == group)
+    }
+
+    /// Whether an unreduced kind may have the same cause. A reduced one would have absorbed it.
+    pub(super) fn may_have_kind_of(&self, difference: &Difference) -> bool {
+        let mut alike = self.of_group(difference.group());
+        alike.any(|finding| !finding.is_reduced)
     }
 
     /// Takes the difference of a group that is least like its known kinds, since that may have
     /// another cause. Of several it takes the shortest, which is the cheapest to reduce.
     pub(super) fn take_next(&self, alike: &mut Vec<Difference>) -> Option<Difference> {
         let known: Features = self
-            .examples(alike.first()?.group())
-            .flat_map(|example| example.case.features.clone())
+            .of_group(alike.first()?.group())
+            .flat_map(|finding| finding.example.case.features.clone())
             .collect();
         let index = (0..alike.len()).min_by_key(|&index| {
             let Difference { case, moves, .. } = &alike[index];
@@ -128,5 +134,43 @@ impl Findings {
             tally.in_earlier_rounds = tally.count();
             tally.seeds_of_this_round.clear();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::features::QueueTypes;
+    use super::super::kind::Class;
+    use super::*;
+
+    fn of_order(feature: &'static str) -> Difference {
+        let features = Features::from([feature]);
+        Difference {
+            symptom: Kind::new(Class::Order),
+            place: None,
+            edge: None,
+            features: features.clone(),
+            moment: String::new(),
+            other_words: Features::new(),
+            case: Case {
+                seed: 0,
+                steps: None,
+                features,
+                queue_types: QueueTypes::Named,
+            },
+            doubtful: Vec::new(),
+            moves: Vec::new(),
+            answers: Default::default(),
+        }
+    }
+
+    #[test]
+    fn a_reduced_kind_does_not_hide_another_cause_of_its_symptom() {
+        let mut findings = Findings::default();
+        findings.add(of_order("priority"), true);
+        assert!(!findings.may_have_kind_of(&of_order("dead-letters")));
+
+        findings.add(of_order("prefetch"), false);
+        assert!(findings.may_have_kind_of(&of_order("dead-letters")));
     }
 }

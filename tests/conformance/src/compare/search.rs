@@ -232,9 +232,8 @@ impl<'a> Search<'a> {
         first: Difference,
         examination: &Examination,
     ) -> Result<(), Inconclusive> {
-        // Without a reduction, a second example of a group would only be noise.
-        let has_example = || self.findings.borrow().examples(first.group()).count() > 0;
-        let is_noise = || !self.has_time(examination) && has_example();
+        let may_be_known = || self.findings.borrow().may_have_kind_of(&first);
+        let is_noise = || !self.has_time(examination) && may_be_known();
 
         // A slow answer can mislead a reduction. The next one then begins anew, at a slower pace.
         for pace in [FAST, SLOW, SLOWEST] {

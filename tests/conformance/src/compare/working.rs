@@ -34,9 +34,10 @@ pub(super) struct Channel {
     pub(super) consumers: BTreeMap<String, String>,
     /// Whether all consumers share a prefetch limit.
     pub(super) shares_limit: bool,
+    /// The consumer tag that the broker has made.
+    pub(super) made_tag: Option<String>,
     /// All deliveries so far, by their tags.
     pub(super) received: BTreeMap<u64, Held>,
-    made_tags: Vec<String>,
     awaits_queue_name: bool,
     observer: Observer,
     last_tag: u64,
@@ -124,10 +125,12 @@ impl Channel {
         format!("{client}'s consumer {} of {queue}", self.label(&tag))
     }
 
-    /// A tag that the broker has made gets a number, which is the same on both brokers.
-    pub(super) fn label(&self, tag: &str) -> String {
-        let index = self.made_tags.iter().position(|made| made == tag);
-        index.map_or(tag.to_owned(), |index| format!("amq.ctag{index}"))
+    /// The tag as both brokers have it.
+    pub(super) fn label<'t>(&self, tag: &'t str) -> &'t str {
+        match self.made_tag.as_deref() == Some(tag) {
+            true => "amq.ctag",
+            false => tag,
+        }
     }
 
     /// The name that the broker has made, if the method answers a request without one.
@@ -143,7 +146,7 @@ impl Channel {
         let tag = consumer_tag(method).filter(is_new)?;
         let queue = self.consumers.remove("")?;
         self.consumers.insert(tag.into(), queue);
-        self.made_tags.push(tag.into());
+        self.made_tag = Some(tag.into());
         Some((Made::Tag, tag))
     }
 

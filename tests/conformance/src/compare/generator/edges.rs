@@ -7,6 +7,7 @@ use super::super::sequence::{Message, Name, Trial, method, short};
 use super::dice::Chance::{Mostly, Never, Usually};
 use super::dice::set;
 use super::{Generator, HOUR, pool};
+use crate::shorthand;
 
 /// Which values an argument gets in turn. It gets the others of the pool by chance.
 #[derive(Clone, Copy)]
@@ -190,9 +191,7 @@ impl Generator<'_> {
                 no_ack: true
             }));
         }
-        self.send(method!(queue::Delete {
-            queue: declare.queue
-        }));
+        self.send(shorthand::delete(declare.queue));
     }
 
     fn try_queue(&mut self, (key, values, types): Argument, turn: u64) {
@@ -240,12 +239,9 @@ impl Generator<'_> {
             exchange,
             arguments
         });
-        let (queue, exchange, arguments) = (own.clone(), own.clone(), bound.clone());
-        let unbind = method!(queue::Unbind {
-            queue,
-            exchange,
-            arguments
-        });
+        let mut unbind = shorthand::unbind(&own, &own, Name::default());
+        unbind.arguments = bound.clone();
+        let unbind = unbind.into();
         for (method, headers) in [(&bind, &bound), (&bind, &other), (&unbind, &bound)] {
             self.send(method.clone());
             let mut message = self.plain_message(Name::default());

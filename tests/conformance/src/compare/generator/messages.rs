@@ -1,6 +1,6 @@
 //! The messages of a sequence. The body of each begins with the number of its step: `m17`.
 
-use amqp_codec::basic::{self, Properties};
+use amqp_codec::basic::Properties;
 use amqp_codec::{Array, Table, Value};
 
 use super::super::sequence::{Action, Message, Name, short};
@@ -8,6 +8,7 @@ use super::dice::Chance::{self, Always, Mostly, Never, Often, Rarely, Seldom, So
 use super::dice::{Dice, set};
 use super::queues::ROOMY;
 use super::{Generator, HOUR, Theme, pool};
+use crate::shorthand;
 
 /// A body of this length takes more than one frame.
 const LARGE_BODY: usize = 140_000;
@@ -116,10 +117,7 @@ impl Generator<'_> {
     /// A message without properties, for the default exchange.
     pub(super) fn plain_message(&self, queue: Name) -> Message {
         Message {
-            publish: basic::Publish {
-                routing_key: queue,
-                ..Default::default()
-            },
+            publish: shorthand::publish(queue),
             properties: Properties::EMPTY,
             body: format!("m{}", self.sequence.steps.len() + 1).into_bytes(),
         }

@@ -12,8 +12,15 @@ const ALONE: &str = "alone";
 impl Player<'_> {
     /// Whether the move must be left out.
     pub(super) fn would_race(&self, next: &Move) -> bool {
+        let channel = self.clients[next.client].channel.as_ref();
+        let has_made_tag = channel.is_some_and(|channel| channel.made_tag.is_some());
         match &next.method {
             Method::BasicQos(qos) => qos.global && !self.clients[next.client].is_idle(),
+            // RabbitMQ settles for a channel's consumers in the order of their tags, which it makes
+            // at random.
+            Method::BasicConsume(consume) if consume.consumer_tag.is_empty() && has_made_tag => {
+                true
+            }
             Method::BasicConsume(consume) if self.shares_a_limit(next.client, consume) => true,
             Method::BasicConsume(consume) if self.may_displace_a_holder(consume) => true,
             // A commit races with the deletion of its queue.
