@@ -312,6 +312,8 @@ impl<'a> Game<'a> {
         let sequence;
         (sequence, case.features) = case.sequence(&self.names);
         let edge = match trial {
+            // A wrong count would show in the trial of each argument.
+            _ if class == Class::Count => None,
             Some(trial) => trial
                 .is_sent_in(&self.moves)
                 .then(|| trial.subject.to_owned()),

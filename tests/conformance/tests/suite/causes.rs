@@ -33,6 +33,9 @@ async fn a_cause_has_one_entry_whatever_the_queues_arguments() {
     let (_, text) = compare(&run).await;
     assert_eq!(kinds(&text), ["count:basic.get"], "{text}");
 
+    let (_, text) = compare(&run.replace("600", "0")).await;
+    assert_eq!(kinds(&text).len(), 1, "{text}");
+
     // As 0.1.6 has named one of them.
     let (_, text) = accepting("count:basic.get+x-overflow", &run).await;
     assert!(
