@@ -88,7 +88,7 @@ const FEATURES: &[(&str, Probe)] = &[
     ("auto-delete", Nothing),
     ("x-expires", Argument(Classic, "x-expires", "3600000")),
     ("other-arguments", Nothing),
-    ("integer-types", Nothing),
+    ("rare-types", Nothing),
     ("unbind", Fuzzer(Feature::Unbind)),
     ("exchange-bindings", Fuzzer(Feature::ExchangeBindings)),
     ("alternate-exchange", Nothing),
@@ -225,17 +225,24 @@ impl Filter<'_> {
             QUEUE_TYPE => self.types == QueueTypes::Named,
             _ => self.keeps(of_argument(key)),
         });
-
-        let entries = arguments.iter().map(|(key, value)| match value.as_i64() {
-            _ if matches!(value, Value::I32(_) | Value::I64(_)) => (key, value),
-            Some(number) if !self.keeps("integer-types") => (key, Value::I64(number)),
-            _ => (key, value),
-        });
-        *arguments = entries.collect();
+        self.types_of_values(arguments);
     }
 
     fn binding(&mut self, arguments: &mut Table<'static>) {
         retain(arguments, |_, _| self.keeps("binding-arguments"));
+        self.types_of_values(arguments);
+    }
+
+    /// Without rare types, an integer gets a usual one, and other such entries go.
+    fn types_of_values(&mut self, arguments: &mut Table<'static>) {
+        let entries = arguments.iter().filter_map(|(key, value)| match value {
+            Value::Bool(_) | Value::I32(_) | Value::I64(_) | Value::LongStr(_) => {
+                Some((key, value))
+            }
+            _ if self.keeps("rare-types") => Some((key, value)),
+            _ => Some((key, Value::I64(value.as_i64()?))),
+        });
+        *arguments = entries.collect();
     }
 
     /// Returns whether the step stays.

@@ -334,3 +334,20 @@ async fn a_name_that_the_broker_has_made_is_sent_back_to_it() {
     );
     assert!(text.contains(r#"queue.purge queue="amq.gen""#), "{text}");
 }
+
+#[tokio::test]
+async fn what_is_known_to_harm_a_broker_is_left_out() {
+    let renames = rewrites(|start: &mut amqp_codec::connection::Start<'static>| {
+        start.server_properties = table! { "product" => "garagemq", "version" => "0.1" };
+    });
+    let (_broker, address) = behind(renames).await;
+    let run = format!("amqp://{address} --like 4.0 --seed 0 --steps 1,2,3 --reduce-seconds 0");
+
+    let (_, text) = compare(&run).await;
+    assert!(
+        text.contains("\nleft out rare-types: garagemq 0.1: it is known"),
+        "{text}"
+    );
+    let (_, text) = compare(&format!("{run} --only rare-types")).await;
+    assert!(!text.contains("left out"), "{text}");
+}

@@ -17,6 +17,32 @@ pub(super) struct LeftOut {
     pub(super) offered_by: Option<String>,
 }
 
+/// The features that crash or hang a whole broker, by the start of its name.
+const HARMFUL: [(&str, &str); 2] = [("garagemq 0.1", "rare-types"), ("garagemq 0.1", "delete")];
+
+/// What is known to harm one of the brokers, unless `--only` asks for it.
+fn harmful(
+    arguments: &CompareArguments,
+    labels: &[String],
+    feature: &'static str,
+) -> Option<LeftOut> {
+    let is_asked_for = arguments
+        .only
+        .as_ref()
+        .is_some_and(|only| only.contains(&feature));
+    let is_harmed = |label: &&String| {
+        HARMFUL
+            .iter()
+            .any(|(broker, harm)| label.starts_with(broker) && *harm == feature)
+    };
+    let label = labels.iter().find(is_harmed).filter(|_| !is_asked_for)?;
+    Some(LeftOut {
+        feature,
+        reason: format!("{label}: it is known to stop this broker"),
+        offered_by: None,
+    })
+}
+
 /// Tries each wanted feature on both brokers, which have these labels.
 pub(super) async fn find(
     arguments: &CompareArguments,
@@ -28,6 +54,10 @@ pub(super) async fn find(
         brokers.live.get(1).unwrap_or(&brokers.memory),
     ];
     let probe = async |feature: &'static str, types: QueueTypes| {
+        if let Some(harmful) = harmful(arguments, labels, feature) {
+            return Some(harmful);
+        }
+
         let lacks = endpoints.map(|endpoint| features::lack(&endpoint.broker, feature, types));
         let lacks = join_all(lacks).await;
         let answers = || labels.iter().zip(&lacks);
