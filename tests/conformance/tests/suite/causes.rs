@@ -48,7 +48,7 @@ async fn a_cause_has_one_entry_whatever_the_queues_arguments() {
 async fn a_name_has_only_what_its_sequence_sends() {
     let (_broker, address) = behind(miscounts_gets()).await;
     let run = format!(
-        "amqp://{address} --like 4.0 --seed 4 --sequences 1 --only reject --reduce-seconds 600"
+        "amqp://{address} --like 4.0 --seed 8 --sequences 1 --only reject --reduce-seconds 600"
     );
     let (_, text) = compare(&run).await;
     assert_eq!(kinds(&text), ["count:basic.get"], "{text}");
