@@ -4,6 +4,8 @@
 //! equal moves.
 
 mod races;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +22,7 @@ use super::sequence::{
 };
 use super::working::Held;
 use crate::record::Leftover;
+use races::Work;
 
 /// How far a step is. A move that only avoids a race, or makes the watcher read, changes nothing.
 ///
@@ -101,7 +104,7 @@ pub(super) struct Player<'a> {
     stage: Stage,
     watcher_has_limit: bool,
     /// By client, the sort of work in its open transaction.
-    in_transaction: BTreeMap<usize, String>,
+    in_transaction: BTreeMap<usize, Work>,
     /// The clients with the queues from which they may hold deliveries.
     readers: BTreeSet<(usize, usize)>,
     leftovers: BTreeSet<Leftover>,

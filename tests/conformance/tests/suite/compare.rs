@@ -348,6 +348,7 @@ async fn what_is_known_to_harm_a_broker_is_left_out() {
         text.contains("\nleft out rare-types: garagemq 0.1: it is known"),
         "{text}"
     );
+    assert!(text.contains("because it would harm a broker: rare-types\n"));
     let (_, text) = compare(&format!("{run} --only rare-types")).await;
     assert!(!text.contains("left out"), "{text}");
 }

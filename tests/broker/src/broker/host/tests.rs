@@ -348,6 +348,26 @@ fn a_full_queue_drops_or_refuses() {
 }
 
 #[test]
+fn a_message_dropped_for_length_follows_an_earlier_dead_letter() {
+    let mut world = World::new();
+    world.queue("dead", table! {});
+    let arguments = table! {
+        "x-queue-type" => "quorum", "x-max-length" => 1, "x-delivery-limit" => 1,
+        "x-dead-letter-exchange" => "", "x-dead-letter-routing-key" => "dead",
+    };
+    world.queue("work", arguments);
+    let inbox = Inbox::with_room(3);
+    world.consume("work", &inbox, table! {});
+    world.put("work", "fails twice");
+    world.settle(Settlement::Failed, vec![inbox.first()]);
+    world.put("work", "fails once");
+    world.put("work", "waits");
+
+    world.settle(Settlement::Failed, vec![inbox.first(), inbox.first()]);
+    assert_eq!(world.bodies("dead"), ["fails twice", "fails once"]);
+}
+
+#[test]
 fn consumers_with_a_higher_priority_come_first_while_they_have_room() {
     let mut world = World::new();
     world.queue("jobs", table! {});

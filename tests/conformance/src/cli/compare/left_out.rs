@@ -15,6 +15,9 @@ pub(super) struct LeftOut {
     pub(super) reason: String,
     /// The other broker, if only one refuses the feature.
     pub(super) offered_by: Option<String>,
+    /// The reason in a few words, for the end of the report.
+    #[serde(skip)]
+    pub(super) cause: &'static str,
 }
 
 /// The features that crash or hang a whole broker, by the start of its name.
@@ -40,6 +43,7 @@ fn harmful(
         feature,
         reason: format!("{label}: it is known to stop this broker"),
         offered_by: None,
+        cause: "it would harm a broker",
     })
 }
 
@@ -67,6 +71,7 @@ pub(super) async fn find(
             feature,
             reason: format!("{label}: {}", cut(reason, 300)),
             offered_by: other.map(|(label, _)| label.clone()),
+            cause: "a broker refuses it",
         })
     };
 

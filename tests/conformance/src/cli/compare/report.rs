@@ -260,8 +260,8 @@ impl Report {
                 _ => format!("accepted: {kind}, in {sequences} of {}\n", self.sequences),
             };
         }
-        for LeftOut { feature, .. } in &self.left_out {
-            text += &format!("not compared, because a broker refuses it: {feature}\n");
+        for LeftOut { feature, cause, .. } in &self.left_out {
+            text += &format!("not compared, because {cause}: {feature}\n");
         }
         for (count, what) in [
             (

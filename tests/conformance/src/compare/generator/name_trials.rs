@@ -167,3 +167,9 @@ impl Generator<'_> {
         }
     }
 }
+
+#[test]
+fn the_report_knows_the_subject_of_each_sort() {
+    let subjects = SORTS.map(|(_, subject, _)| subject);
+    assert_eq!(subjects, super::super::sequence::ODD_NAMES);
+}

@@ -2,12 +2,25 @@
 
 use amqp_codec::{Method, basic, queue};
 
-use super::super::sequence::{Action, Message, Mode, QueueType, method, short};
+use super::super::sequence::{Action, Message, Mode, Name, QueueType, Step, method, short};
 use super::super::working::Channel;
 use super::{Move, Player};
 
-/// The sort of a publish whose effects would race with any other part of its commit.
-const ALONE: &str = "alone";
+/// A sort of work in a transaction. The parts of a commit keep their order only within one sort.
+#[derive(PartialEq, Eq)]
+pub(super) enum Work {
+    /// To this exchange, with this routing key.
+    Publish(Name, Name),
+    /// Its effects would race with any other part of the commit, even one of this sort.
+    LonePublish,
+    Ack,
+    Nack {
+        requeue: bool,
+    },
+    Reject {
+        requeue: bool,
+    },
+}
 
 impl Player<'_> {
     /// Whether the move must be left out.
@@ -49,10 +62,10 @@ impl Player<'_> {
     /// Whether the single active consumer of a quorum queue could have to give way to a priority
     /// while it holds deliveries. RabbitMQ keeps such a consumer even if its channel closes.
     fn may_displace_a_holder(&self, consume: &basic::Consume<'static>) -> bool {
-        let has_priorities = self.sequence.steps.iter().any(|step| {
+        let has_priority = |step: &Step| {
             matches!(&step.action, Action::Send(Method::BasicConsume(other))
                 if other.queue == consume.queue && other.arguments.contains_key("x-priority"))
-        });
+        };
         let is_single = |declare: &queue::Declare<'_>| {
             QueueType::of(declare) == QueueType::Quorum
                 && declare.queue == consume.queue
@@ -63,7 +76,7 @@ impl Player<'_> {
             self.declared.get(&queue).is_some_and(is_single)
                 && channel.is_some_and(Channel::has_deliveries)
         };
-        has_priorities && self.holders().any(holds)
+        self.holders().any(holds) && self.sequence.steps.iter().any(has_priority)
     }
 
     /// The clients that have work to commit.
@@ -127,10 +140,10 @@ impl Player<'_> {
                 let is_taken = channel?.consumers.contains_key(&String::from(consumer_tag));
                 is_taken.then(|| Move::cancel(next.client, consumer_tag.clone()))
             }
-            // The parts of a commit overtake each other, unless they are of one sort.
             _ => {
                 let work = self.sort_of_work(next)?;
-                let mixes = *self.in_transaction.get(&next.client)? != work || work == ALONE;
+                let mixes =
+                    *self.in_transaction.get(&next.client)? != work || work == Work::LonePublish;
                 mixes.then(|| Move::new(next.client, method!(tx::Commit {})))
             }
         }
@@ -153,17 +166,14 @@ impl Player<'_> {
         }
     }
 
-    /// Publishes to one address are of one sort, and so are settlements in one way.
-    fn sort_of_work(&self, next: &Move) -> Option<String> {
+    fn sort_of_work(&self, next: &Move) -> Option<Work> {
         let message = next.message.as_ref();
         Some(match &next.method {
-            _ if message.is_some_and(|message| self.may_overtake(message)) => ALONE.to_owned(),
-            Method::BasicPublish(publish) => {
-                format!("{}/{}", publish.exchange, publish.routing_key)
-            }
-            Method::BasicAck(_) => "ack".to_owned(),
-            Method::BasicNack(nack) => format!("nack {}", nack.requeue),
-            Method::BasicReject(reject) => format!("reject {}", reject.requeue),
+            _ if message.is_some_and(|message| self.may_overtake(message)) => Work::LonePublish,
+            Method::BasicPublish(to) => Work::Publish(to.exchange.clone(), to.routing_key.clone()),
+            Method::BasicAck(_) => Work::Ack,
+            &Method::BasicNack(basic::Nack { requeue, .. }) => Work::Nack { requeue },
+            &Method::BasicReject(basic::Reject { requeue, .. }) => Work::Reject { requeue },
             _ => return None,
         })
     }
