@@ -15,6 +15,7 @@ mod program;
 mod publishing;
 mod replaced;
 mod service;
+mod stranded;
 mod subscribing;
 mod transactions;
 mod wire;

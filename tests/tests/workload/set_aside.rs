@@ -15,6 +15,9 @@ pub(crate) enum Reason {
     ReplacedDuringGets,
     QueueNotFormed,
     KeptByLostNode,
+    /// The first two rows of docs/known-faults.md.
+    StrandedByStall,
+    ResumedLate,
 }
 
 /// The usual share of the seeds for each reason, on the version of RabbitMQ where it is highest. A
@@ -33,6 +36,7 @@ pub(crate) const ON_CLIENT: Shares = &[
     (Reason::ConsumerNotCancelled, 0.03),
     (Reason::ReplacedDuringGets, 0.01),
     (Reason::PauseTooShort, RARE),
+    (Reason::StrandedByStall, RARE),
 ];
 
 pub(crate) const ON_CLUSTER: Shares = &[
@@ -40,6 +44,8 @@ pub(crate) const ON_CLUSTER: Shares = &[
     (Reason::PauseTooShort, RARE),
     (Reason::QueueNotFormed, 0.01),
     (Reason::KeptByLostNode, 0.01),
+    // On a starved machine: three of the four clients, in the one round of five that kills a node.
+    (Reason::ResumedLate, 0.15),
 ];
 
 const RARE: f64 = 0.002;
@@ -72,6 +78,10 @@ impl fmt::Display for Reason {
                 "RabbitMQ cannot start a quorum queue that was new in an outage"
             }
             Reason::KeptByLostNode => "a cancelled consumer of a lost node keeps its messages",
+            Reason::StrandedByStall => "known fault: a stall holds up a publish after a nack",
+            Reason::ResumedLate => {
+                "known fault: a subscription resumes late after a consume without an answer"
+            }
         })
     }
 }

@@ -193,8 +193,8 @@ async fn a_consumer_that_gets_no_answer_moves_to_the_spare_connection() {
     until("the consumer", || client.health().is_ready()).await;
 }
 
-/// As a classic queue on a killed node does. No broker forces these pauses, so the workload on a
-/// cluster has no allowance for them, and this test expects the present result.
+/// As a classic queue on a killed node does. No broker forces these pauses. They are a known fault,
+/// and this test expects the present result.
 #[tokio::test(start_paused = true)]
 async fn a_consumer_that_never_gets_an_answer_pauses_for_up_to_40_seconds() {
     let (options, mut servers) = scripted();

@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use amqp_client::Error;
-use amqp_client::client::Verdict;
+use amqp_client::client::{NotReady, Verdict};
 use amqp_client::error::MessageTooLarge;
 use amqp_tests::Version;
 
+use super::stranded::Results;
 use crate::ledger::{Id, Ledger};
 use crate::queues::{Kind, Queue};
 use crate::seed::Seed;
@@ -45,6 +46,7 @@ pub(super) struct History {
     pub(super) is_closing: bool,
     /// The messages that the broker has delivered at each offset of each stream.
     pub(super) offsets: BTreeMap<(String, u64), BTreeSet<Id>>,
+    pub(super) results: Results,
     cut_connections: BTreeSet<usize>,
 }
 
@@ -223,6 +225,21 @@ impl History {
         !owed.is_empty() && owed.iter().all(is_stuck)
     }
 
+    /// Whether a result waits on a nacked channel, while a consumer stalls the same connection.
+    pub(super) fn has_stranded_result(&self, health: &[NotReady]) -> bool {
+        let stalls = |reader: &&Reader| {
+            health.iter().any(|cause| match cause {
+                NotReady::BufferFull(queue) => queue.to_string() == reader.queue,
+                _ => false,
+            })
+        };
+        let open = self.readers.iter().filter(|reader| !reader.is_closed);
+        let stalled = BTreeSet::from_iter(open.filter(stalls).map(|reader| reader.connection));
+
+        let mut connections = self.results.behind_nacks();
+        connections.any(|connection| stalled.contains(&connection))
+    }
+
     fn awaited(&self, queue: &Queue) -> Vec<Id> {
         let owed = self.ledger.owed_by(queue).into_iter();
         owed.filter(|id| self.messages[id].removals == 0 && !self.messages[id].is_reported)
@@ -310,5 +327,50 @@ impl History {
     /// Whether the message was made before a deletion of its queue was over.
     pub(super) fn met_deletion(&self, queue: &Queue, id: Id) -> bool {
         self.deleted.get(&queue.name).is_some_and(|next| id < *next)
+    }
+}
+
+#[test]
+fn only_a_result_on_a_nacked_channel_of_a_stalled_connection_is_stranded() {
+    // A result begins with `b` and ends with `e`. It is sent on the reader's connection with `s`,
+    // and on another with `S`. `n` and `N` are nacks there, `o` is one on another channel, and `c`
+    // is a close. With `f`, the reader's buffer is full, and with `F` that of another queue.
+    for (script, is_stranded) in [
+        ("bsnf", true),
+        ("bsn", false),
+        ("bsnF", false),
+        ("bsf", false),
+        ("bsof", false),
+        ("bnf", false),
+        ("snf", false),
+        ("bsnef", false),
+        ("bsncf", false),
+        ("bscnf", false),
+        ("bsnSf", false),
+        ("bSNf", false),
+    ] {
+        let (mut history, mut health) = (History::default(), Vec::new());
+        let results = &mut history.results;
+        for step in script.chars() {
+            let channel = (usize::from(step.is_uppercase()), 1);
+            match step {
+                'b' => results.begin(7),
+                'e' => results.end(7),
+                's' | 'S' => results.sent(7, channel),
+                'n' | 'N' => results.nacked(channel),
+                'o' => results.nacked((0, 2)),
+                'c' => results.closed(channel),
+                queue => health.push(NotReady::BufferFull(queue.to_string().try_into().unwrap())),
+            }
+        }
+        history.readers.push(Reader {
+            queue: "f".into(),
+            ..Reader::default()
+        });
+        assert_eq!(
+            history.has_stranded_result(&health),
+            is_stranded,
+            "{script}"
+        );
     }
 }

@@ -72,10 +72,13 @@ impl Program {
     /// Publishes as a handler does, and waits for the confirm.
     pub(super) async fn publish_result(&self) -> Result<(), Error> {
         let (id, message) = self.seed.ledger.message(&self.results, 16);
+        self.history().results.begin(id);
         let publish = self
             .publisher()
             .publish("", &self.results.name, message)
             .await;
+        self.history().results.end(id);
+
         publish.map_err(Error::other)?;
         self.seed.ledger.confirm(id);
         Ok(())

@@ -108,10 +108,12 @@ impl Service {
     ) -> Option<()> {
         let call = format!("{name} on {}", self.queue.name);
         let verdict = &self.program.seed.verdict;
+        // The hang is judged while the task still has its consumer.
+        let hang = verdict.out_of_patience().map(|()| self.hang());
         let task = async {
             tokio::select! {
                 done = task => done,
-                () = verdict.out_of_patience() => Err(self.hang()),
+                error = hang => Err(error),
             }
         };
         verdict.require(0, &call, task).await
@@ -122,7 +124,11 @@ impl Service {
         let loses_node = self
             .outage()
             .is_some_and(|outage| matches!(outage.trouble, Trouble::Kill | Trouble::CutOff));
+        let health = self.program.client.health();
         let history = self.program.history();
+        if seed.version == Version::V3_10 && history.has_stranded_result(health.not_ready()) {
+            seed.verdict.set_aside(Reason::StrandedByStall);
+        }
         if (seed.version, self.queue.kind) == (Version::V4_0, Kind::Quorum)
             && loses_node
             && history.awaits_cancelled_consumers(&self.queue)

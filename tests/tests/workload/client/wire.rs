@@ -68,6 +68,7 @@ struct Channel {
     /// When the broker last answered a cancel, or a get with a message.
     answered: Option<Instant>,
     gets: Gets,
+    has_nack: bool,
 }
 
 impl Wire {
@@ -122,6 +123,7 @@ impl Wire {
             }
             Some(Method::ChannelOpen(_)) => *channel = Channel::default(),
             Some(Method::ChannelClose(_)) => {
+                history.results.closed((self.connection, frame.channel));
                 channel.note_pause(history);
                 return channel.judge_close(history, "client");
             }
@@ -156,8 +158,13 @@ impl Wire {
                     history.readers[*id].is_cancelled_by_broker = true;
                 }
             }
+            Some(Method::BasicNack(_)) => {
+                channel.has_nack = true;
+                history.results.nacked((self.connection, unit.channel));
+            }
             Some(Method::ChannelCloseOk(_)) => channel.end(history),
             Some(Method::ChannelClose(close)) => {
+                history.results.closed((self.connection, unit.channel));
                 channel.end(history);
                 // The verdict judges the refusal of a new consumer.
                 if (close.class_id, close.method_id) != (CONSUME.class, CONSUME.method) {
@@ -189,8 +196,13 @@ impl Wire {
     /// While its queue exists, only a change of the connection is a reason to send a message again.
     fn publish(&mut self, history: &mut History, header: &OwnedFrame) -> Result<(), Error> {
         let id = message_id(&properties(header));
-        let message = history.message(id);
-        let routing_key = &self.channels[&header.channel].routing_key;
+        let channel = &self.channels[&header.channel];
+        history.results.sent(id, (self.connection, header.channel));
+        if channel.has_nack {
+            history.results.nacked((self.connection, header.channel));
+        }
+
+        let (message, routing_key) = (history.message(id), &channel.routing_key);
         message.copies.push(routing_key.clone());
         message.seen = Some(Instant::now());
         let queue = history.ledger.queue_of(id).name;

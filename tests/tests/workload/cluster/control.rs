@@ -23,7 +23,8 @@ const ATTEMPT: Duration = Duration::from_secs(3);
 /// Runs beside one lap of the lane. Notes in `stopped` for how long the control has not succeeded.
 pub(super) async fn judge(lane: &Lane, stopped: &mut Option<Duration>) -> Infallible {
     let began = Instant::now();
-    let mut lead = Duration::ZERO;
+    // The control's lead, and the further lead that a known fault explains.
+    let (mut lead, mut known) = (Duration::ZERO, Duration::ZERO);
     let margin = match lane.task {
         Task::AutoDelete | Task::Park => MARGIN + ASKING,
         _ => MARGIN,
@@ -32,18 +33,23 @@ pub(super) async fn judge(lane: &Lane, stopped: &mut Option<Duration>) -> Infall
         sleep(PAUSE).await;
         let was_excused = lane.is_excused();
         if !matches!(timeout(ATTEMPT, attempt(lane)).await, Ok(Ok(()))) {
-            (lead, *stopped) = (Duration::ZERO, None);
+            (lead, known, *stopped) = (Duration::ZERO, Duration::ZERO, None);
             continue;
         }
         let stopped = stopped.get_or_insert(began.elapsed());
         if !was_excused && !lane.is_excused() {
-            lead += PAUSE;
+            match lane.pauses_after_timeout() {
+                true => known += PAUSE,
+                false => lead += PAUSE,
+            }
         }
         if lead > margin {
             let waited = began.elapsed();
             lane.fault(format!(
                 "has waited {waited:.1?}, the control {stopped:.1?}"
             ));
+        } else if lead + known > margin {
+            lane.state().has_resumed_late = true;
         }
     }
 }

@@ -15,6 +15,10 @@ use crate::seed::Seed;
 
 /// The first and the longest delay before the client asks again for a queue that was refused.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
+/// The client's default deadline for a call, less a second for the way of the call to the proxy.
+const CONSUME_TIMEOUT: Duration = Duration::from_secs(29);
+/// The longest pause between attempts to consume, once one has timed out.
+const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(40);
 
 type Channels = Mutex<BTreeMap<u16, Channel>>;
 
@@ -24,6 +28,8 @@ pub(super) struct Debts {
     connections: Arc<Mutex<Vec<Weak<Channels>>>>,
     /// The text and the time of each close of a channel by the broker.
     refusals: Arc<Mutex<Vec<(String, Instant)>>>,
+    /// For each queue, when the client last gave up a consume that had no answer.
+    timeouts: Arc<Mutex<BTreeMap<String, Instant>>>,
 }
 
 #[derive(Default)]
@@ -31,6 +37,8 @@ struct Channel {
     is_opening: bool,
     /// The queue of the declaration or consume that has no answer yet.
     call: Option<String>,
+    /// When that call was sent, if it is a consume.
+    consume_sent: Option<Instant>,
     published: u64,
     /// The routing key and the time of each message without a confirm.
     unconfirmed: BTreeMap<u64, (String, Instant)>,
@@ -46,12 +54,13 @@ impl Debts {
         let Debts {
             connections,
             refusals,
+            timeouts,
         } = debts.clone();
         seed.proxy.hook(move || {
             let mut record = frames.hook(&verdict);
             let channels = Arc::<Channels>::default();
             connections.lock().unwrap().push(Arc::downgrade(&channels));
-            let refusals = refusals.clone();
+            let (refusals, timeouts) = (refusals.clone(), timeouts.clone());
             Box::new(move |passing, out| {
                 if let Passing::Server(unit) = &passing
                     && let Some(Method::ChannelClose(close)) = unit.frames[0].method()
@@ -61,7 +70,11 @@ impl Debts {
                         .unwrap()
                         .push((close.reply_text.to_string(), Instant::now()));
                 }
-                note(&mut channels.lock().unwrap(), &passing);
+                let mut channels = channels.lock().unwrap();
+                for queue in channels.values().filter_map(Channel::timed_out_consume) {
+                    timeouts.lock().unwrap().insert(queue, Instant::now());
+                }
+                note(&mut channels, &passing);
                 record(passing, out);
             })
         });
@@ -81,6 +94,16 @@ impl Debts {
         refusals
             .last()
             .is_some_and(|at| at.elapsed() < delay.min(BACKOFF.1))
+    }
+
+    /// Whether the client may be in the long pause that is the second of its known faults.
+    pub(super) fn pauses_after_timeout(&self, queue: &str) -> bool {
+        let Some(&timeout) = self.timeouts.lock().unwrap().get(queue) else {
+            return false;
+        };
+        let last_attempt = self.refusals(queue).into_iter().fold(timeout, Instant::max);
+        let has_consumer = self.any(|channel| channel.consumers.values().any(|read| read == queue));
+        !has_consumer && last_attempt.elapsed() < PAUSE_AFTER_TIMEOUT
     }
 
     /// After a channel has crashed, RabbitMQ answers nothing until all others have ended.
@@ -149,12 +172,18 @@ fn note(channels: &mut BTreeMap<u16, Channel>, passing: &Passing) {
 }
 
 impl Channel {
+    /// The queue of a consume that is overdue.
+    fn timed_out_consume(&self) -> Option<String> {
+        let is_overdue = self.consume_sent?.elapsed() >= CONSUME_TIMEOUT;
+        self.call.clone().filter(|_| is_overdue)
+    }
+
     fn client_sends(&mut self, method: Method<'_>) {
         match method {
             Method::QueueDeclare(declare) => self.call = Some(declare.queue.to_string()),
             Method::BasicConsume(consume) => {
                 let (tag, queue) = (consume.consumer_tag.to_string(), consume.queue.to_string());
-                self.call = Some(queue.clone());
+                (self.call, self.consume_sent) = (Some(queue.clone()), Some(Instant::now()));
                 self.consumers.insert(tag, queue);
             }
             Method::BasicPublish(publish) => {
@@ -168,7 +197,9 @@ impl Channel {
 
     fn broker_sends(&mut self, method: Method<'_>) {
         match method {
-            Method::QueueDeclareOk(_) | Method::BasicConsumeOk(_) => self.call = None,
+            Method::QueueDeclareOk(_) | Method::BasicConsumeOk(_) => {
+                (self.call, self.consume_sent) = (None, None);
+            }
             Method::BasicDeliver(deliver) => _ = self.unsettled.insert(deliver.delivery_tag),
             _ => self.unconfirmed.retain(|tag, _| !settles(&method, *tag)),
         }
@@ -183,4 +214,41 @@ fn settles(method: &Method<'_>, tag: u64) -> bool {
         _ => return false,
     };
     tag == last || (multiple && tag < last)
+}
+
+#[test]
+fn only_a_pause_of_up_to_40_seconds_after_a_timeout_is_the_known_fault() {
+    let ago = |seconds| Instant::now() - Duration::from_secs(seconds);
+    for (timeout, refusal, has_consumer, is_known) in [
+        (Some(10), None, false, true),
+        (Some(50), Some(10), false, true),
+        (Some(50), None, false, false),
+        (Some(50), Some(45), false, false),
+        (Some(10), None, true, false),
+        (None, Some(10), false, false),
+    ] {
+        let (debts, mut channel) = (Debts::default(), Channel::default());
+        let consumer = has_consumer.then(|| ("tag".into(), "q".into()));
+        channel.consumers.extend(consumer);
+        let channels = Arc::new(Mutex::new(BTreeMap::from([(1, channel)])));
+        debts
+            .connections
+            .lock()
+            .unwrap()
+            .push(Arc::downgrade(&channels));
+        debts
+            .timeouts
+            .lock()
+            .unwrap()
+            .extend(timeout.map(|seconds| ("q".into(), ago(seconds))));
+        debts
+            .refusals
+            .lock()
+            .unwrap()
+            .extend(refusal.map(|seconds| ("no 'q'".into(), ago(seconds))));
+
+        let case = format!("{timeout:?}, {refusal:?}, {has_consumer}");
+        assert_eq!(debts.pauses_after_timeout("q"), is_known, "{case}");
+        assert!(!debts.pauses_after_timeout("other"), "{case}");
+    }
 }

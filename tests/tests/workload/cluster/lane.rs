@@ -60,6 +60,8 @@ pub(super) struct State {
     pub(super) copies: BTreeMap<Id, usize>,
     pub(super) last_error: String,
     pub(super) longest: Pause,
+    /// Whether only a known fault explains how long a lap has taken.
+    pub(super) has_resumed_late: bool,
     /// The first one. The lane goes on, so that a round shows all lanes that stop, and for how long.
     pub(super) fault: Option<String>,
 }
@@ -201,6 +203,12 @@ impl Lane {
             || (self.debts.owes_confirm(&routing_key) && !self.is_untouched())
             || self.debts.owes_answer(&format!("{name}.retry.0"))
             || (is_confirmed && self.debts.has_idle_consumer(&name))
+    }
+
+    /// Whether a confirmed message waits for a consumer whose last attempts had no answer.
+    pub(super) fn pauses_after_timeout(&self) -> bool {
+        let is_confirmed = self.state().confirmed.is_some();
+        is_confirmed && self.debts.pauses_after_timeout(&self.real_name())
     }
 
     /// Whether the outage takes neither the queue nor the connection from the client. Then a late

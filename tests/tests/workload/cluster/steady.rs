@@ -14,6 +14,7 @@ use super::troubles::Holds;
 use crate::outage::{Node, Phase};
 use crate::queues::{Kind, Queue};
 use crate::seed::Seed;
+use crate::set_aside::Reason;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
@@ -94,6 +95,8 @@ pub(super) async fn run(seed: Arc<Seed>, role: Role, holds: Holds, pauses: &Paus
     }
     if !faults.is_empty() {
         seed.verdict.fault(0, faults.join("\n  "));
+    } else if lanes.iter().any(|lane| lane.state().has_resumed_late) {
+        seed.verdict.set_aside(Reason::ResumedLate);
     }
     faults.is_empty().then_some(())
 }
