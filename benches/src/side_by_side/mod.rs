@@ -94,10 +94,6 @@ pub enum Part {
     Tls,
     /// The cost of decoding and encoding a frame.
     Codec,
-    /// The time from one publish to its confirm.
-    Latency,
-    /// Peak memory when no confirms or acks slow the sender down.
-    Memory,
     /// A message's cost with more in flight, larger bodies, or more channels, consumers or tasks.
     Growth,
 }

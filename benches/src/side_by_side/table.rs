@@ -152,7 +152,7 @@ fn with_standing(lead: String, standing: Option<Standing>) -> String {
 }
 
 /// The columns of [`details`], each with its meaning.
-const DETAILS: [(Column<'static, Row>, &str); 15] = [
+const DETAILS: [(Column<'static, Row>, &str); 14] = [
     (("by", |row| Some(row.client.clone())), "who does the work"),
     (
         ("count", |row| Some(grouped(row.count))),
@@ -189,10 +189,6 @@ const DETAILS: [(Column<'static, Row>, &str); 15] = [
     (
         ("allocations", |row| row.allocations.map(short)),
         "calls of the allocator for one ITEM, if the program counts them",
-    ),
-    (
-        ("system calls", |row| row.system_calls.map(short)),
-        "calls of the kernel for one ITEM",
     ),
     (
         ("p50 µs", |row| spread(row.p50_ns, 1e-3)),
