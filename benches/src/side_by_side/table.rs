@@ -151,81 +151,34 @@ fn with_standing(lead: String, standing: Option<Standing>) -> String {
     }
 }
 
-/// The columns of [`details`], each with its meaning.
-const DETAILS: [(Column<'static, Row>, &str); 14] = [
-    (("by", |row| Some(row.client.clone())), "who does the work"),
-    (
-        ("count", |row| Some(grouped(row.count))),
-        "the most ITEMs in a timed run",
-    ),
-    (
-        ("seconds", |row| spread(row.seconds, 1.0)),
-        "how long a timed run took",
-    ),
-    (
-        ("1,000/s", |row| spread(row.rate, 1e-3)),
-        "thousands of ITEMs a second",
-    ),
-    (
-        ("CPU ns", |row| spread(row.cpu_ns, 1.0)),
-        "the program's CPU time for one ITEM, in all threads and in the kernel",
-    ),
-    (
-        ("CPU, in ours", |row| spread(row.cpu_ratio, 1.0)),
-        "that time divided by ours in the same round; above 1, ours is cheaper",
-    ),
-    (
-        ("sleeps for 1,000", |row| spread(row.sleeps, 1e3)),
-        "how often a thread of the program went to sleep, for 1,000 ITEMs",
-    ),
-    (
-        ("broker's CPU µs", |row| spread(row.broker_cpu_ns, 1e-3)),
-        "the broker's CPU time for one ITEM",
-    ),
-    (
-        ("instructions", |row| row.instructions.map(short)),
-        "instructions for one ITEM outside the kernel, as callgrind counts them",
-    ),
-    (
-        ("allocations", |row| row.allocations.map(short)),
-        "calls of the allocator for one ITEM, if the program counts them",
-    ),
-    (
-        ("p50 µs", |row| spread(row.p50_ns, 1e-3)),
-        "half of the ITEMs took at most this long",
-    ),
-    (
-        ("p99 µs", |row| spread(row.p99_ns, 1e-3)),
-        "99 in 100 took at most this long",
-    ),
-    (
-        ("peak MB", |row| spread(row.peak_memory, 1e-6)),
-        "the most resident memory of the whole process",
-    ),
-    (
-        ("rounds not finished", |row| {
-            let first: &String = row.unfinished.first()?;
-            Some(format!("{}: `{first}`", row.unfinished.len()))
-        }),
-        "how many, and the first error; the figures come from the other rounds",
-    ),
+/// The columns of [`details`].
+const DETAILS: [Column<'static, Row>; 14] = [
+    ("by", |row| Some(row.client.clone())),
+    ("count", |row| Some(grouped(row.count))),
+    ("seconds", |row| spread(row.seconds, 1.0)),
+    ("1,000/s", |row| spread(row.rate, 1e-3)),
+    ("CPU ns", |row| spread(row.cpu_ns, 1.0)),
+    ("CPU, in ours", |row| spread(row.cpu_ratio, 1.0)),
+    ("sleeps for 1,000", |row| spread(row.sleeps, 1e3)),
+    ("broker's CPU µs", |row| spread(row.broker_cpu_ns, 1e-3)),
+    ("instructions", |row| row.instructions.map(short)),
+    ("allocations", |row| row.allocations.map(short)),
+    ("p50 µs", |row| spread(row.p50_ns, 1e-3)),
+    ("p99 µs", |row| spread(row.p99_ns, 1e-3)),
+    ("peak MB", |row| spread(row.peak_memory, 1e-6)),
+    ("rounds not finished", |row| {
+        let first: &String = row.unfinished.first()?;
+        Some(format!("{}: `{first}`", row.unfinished.len()))
+    }),
 ];
 
-/// A section for each work with all figures of all programs, and one that explains the columns.
-/// `item` is what the programs handle: a message or a frame.
-pub(super) fn details(rows: &[Row], item: &str) -> String {
+/// A section for each work, with all figures of all programs.
+pub(super) fn details(rows: &[Row]) -> String {
     let mut text = String::new();
     for rows in Row::by_work(rows) {
-        let table: String = render(&DETAILS.map(|(column, _)| column), rows);
-        text += &format!("## {}\n\n{table}\n\n", rows[0].work);
+        text += &format!("## {}\n\n{}\n\n", rows[0].work, render(&DETAILS, rows));
     }
-    text += "## The columns\n\n| column | meaning |\n|---|---|";
-    for ((title, cell), meaning) in DETAILS {
-        if rows.iter().any(|row| cell(row).is_some()) {
-            text += &format!("\n| {title} | {} |", meaning.replace("ITEM", item));
-        }
-    }
-    text
+    text + "`docs/benchmarks.md` explains the columns."
 }
 
 /// A cell with the median and the range, multiplied by `unit`.

@@ -57,7 +57,7 @@ pub(super) fn run(context: &Context) -> Result<Measured, Failure> {
             QUESTION.into(),
             summary(&rows),
             WORKS.into(),
-            table::details(&rows, "frame"),
+            table::details(&rows),
         ],
         rows,
         ..Measured::default()

@@ -146,7 +146,7 @@ fn page(part: Part, rounds: usize, rows: &[Row]) -> Vec<String> {
             plot::BARS
         ));
     }
-    page.push(table::details(rows, "message"));
+    page.push(table::details(rows));
     page
 }
 
