@@ -74,7 +74,7 @@ impl Reason {
 #[derive(Debug)]
 pub(super) struct Dead {
     letter: Arc<Letter>,
-    reason: Reason,
+    pub(super) reason: Reason,
     failures: u32,
     /// The bytes that still count towards the limit of its queue.
     pub(super) weight: usize,

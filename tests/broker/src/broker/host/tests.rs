@@ -347,8 +347,9 @@ fn a_full_queue_drops_or_refuses() {
     assert_eq!(world.bodies("dead"), ["a", "f"]);
 }
 
+/// The order is that of RabbitMQ 4.0.5.
 #[test]
-fn a_message_dropped_for_length_follows_an_earlier_dead_letter() {
+fn a_message_dropped_for_length_overtakes_one_that_the_same_nack_kills() {
     let mut world = World::new();
     world.queue("dead", table! {});
     let arguments = table! {
@@ -364,7 +365,7 @@ fn a_message_dropped_for_length_follows_an_earlier_dead_letter() {
     world.put("work", "waits");
 
     world.settle(Settlement::Failed, vec![inbox.first(), inbox.first()]);
-    assert_eq!(world.bodies("dead"), ["fails twice", "fails once"]);
+    assert_eq!(world.bodies("dead"), ["fails once", "fails twice"]);
 }
 
 #[test]

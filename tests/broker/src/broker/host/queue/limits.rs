@@ -97,6 +97,21 @@ impl<S: Subscriber> Queue<S> {
         self.exceeds(10, 0, 0)
     }
 
+    /// Reverses the dead letters that follow the `earlier` ones, and puts them before those of the
+    /// same step. Other dead letters have left RabbitMQ's queue by now, unless it keeps them.
+    fn reverse_drops(&mut self, earlier: usize) {
+        let keeps_dead = self.keeps_dead_letters();
+        let dead = self.dead.make_contiguous();
+        let (old, dropped) = dead.split_at_mut(earlier);
+        let last_gone = old
+            .iter()
+            .rposition(|letter| !keeps_dead && letter.reason != Reason::DeliveryLimit);
+
+        dropped.reverse();
+        let count = dropped.len();
+        dead[last_gone.map_or(0, |last| last + 1)..].rotate_right(count);
+    }
+
     /// Drops messages above the limits, or tells publishers whether the queue is full. Returns whether it has dropped any.
     pub(super) fn keep_limits(&mut self) -> bool {
         let (ready, dead) = (self.ready.len(), self.dead.len());
@@ -107,13 +122,7 @@ impl<S: Subscriber> Queue<S> {
                 self.dead_letter(entry, Reason::MaxLength);
             }
             if self.settings.rules.reverses_drops {
-                let dead = self.dead.make_contiguous().split_at_mut(dead).1;
-                dead.reverse();
-                let count = dead.len();
-                // In RabbitMQ, earlier dead letters that come at most once have left by now.
-                if self.keeps_dead_letters() {
-                    self.dead.rotate_right(count);
-                }
+                self.reverse_drops(dead);
             }
         } else if self.is_over() || !self.exceeds(8, 0, 0) {
             let is_shut = self.is_over();
