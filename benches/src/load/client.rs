@@ -25,7 +25,7 @@ pub async fn run(options: &'static Options, meter: &'static Meter) -> Result<(),
     }
     let client = Client::connect(connect_options(options)?).await?;
     match options.work {
-        Work::Confirmed | Work::Tasks => {
+        Work::Confirmed | Work::Tasks | Work::InTurn => {
             let orders = Orders {
                 publisher: client.publisher(),
                 messages: options.contents(),
@@ -55,7 +55,7 @@ pub async fn run(options: &'static Options, meter: &'static Meter) -> Result<(),
             let worker = worker.concurrency(options.prefetch()?);
             worker.run(handle, meter.ended()).await?;
         }
-        Work::Fill => return options.not_done(),
+        Work::Unconfirmed | Work::Fill => return options.not_done(),
     }
     Ok(client.close().await?)
 }

@@ -40,6 +40,9 @@ where
     F: Future<Output = Result<(), Failure>> + Send + 'static,
 {
     let options = Box::leak(Box::new(Options::parse()));
+    if options.work == Work::InTurn {
+        options.window = 1;
+    }
     if options.whole_life {
         options.warm_up = 0;
         // Generating the bodies is not the client's work.

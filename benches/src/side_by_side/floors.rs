@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Part;
 use super::lead::Time;
-use super::results::Row;
+use super::results::{Row, SOCKET};
 use super::spread::short;
 use crate::load::Failure;
 
@@ -38,8 +38,10 @@ pub(super) struct Floors(BTreeMap<String, BTreeMap<String, BTreeMap<Figure, f64>
 enum Figure {
     CpuLead,
     RateLead,
+    P50Ratio,
     Instructions,
     Allocations,
+    SystemCalls,
     PeakMb,
 }
 
@@ -86,9 +88,9 @@ impl Figure {
             }
             target
         };
-        let at_most = |what: &str, figure: fn(&Row) -> Option<f64>| {
+        let at_most = |what: &str, of: fn(&Row) -> bool, figure: fn(&Row) -> Option<f64>| {
             let mut target: Target = unmeasured(what, "at most");
-            if let Some(measured) = rows.iter().find(|row| row.is_ours()).and_then(figure) {
+            if let Some(measured) = rows.iter().find(|row| of(row)).and_then(figure) {
                 target.measured = short(measured);
                 target.reached = measured <= limit;
             }
@@ -97,9 +99,17 @@ impl Figure {
         match self {
             Figure::CpuLead => at_least("lead in CPU time", Time::Cpu),
             Figure::RateLead => at_least("lead in elapsed time", Time::Elapsed),
-            Figure::Instructions => at_most("instructions", |row| row.instructions),
-            Figure::Allocations => at_most("allocations", |row| row.allocations),
-            Figure::PeakMb => at_most("resident MB", |row| Some(row.peak_memory?.max / 1e6)),
+            Figure::P50Ratio => at_most(
+                "p50 in that of a blocking socket",
+                |row| row.client == SOCKET,
+                |row| Some(row.p50_ratio?.median),
+            ),
+            Figure::Instructions => at_most("instructions", Row::is_ours, |row| row.instructions),
+            Figure::Allocations => at_most("allocations", Row::is_ours, |row| row.allocations),
+            Figure::SystemCalls => at_most("system calls", Row::is_ours, |row| row.system_calls),
+            Figure::PeakMb => at_most("resident MB", Row::is_ours, |row| {
+                Some(row.peak_memory?.max / 1e6)
+            }),
         }
     }
 }

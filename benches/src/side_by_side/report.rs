@@ -32,17 +32,14 @@ pub(super) fn index(directory: &Path) -> Result<(), Failure> {
          Each page names its command, its commit, its day and its hardware.\n\
          `docs/benchmarks.md` has the method.\n\n| part | what it measures |\n|---|---|\n",
     );
-    for part in Part::value_variants()
-        .iter()
-        .filter_map(Part::to_possible_value)
-    {
-        let (name, what) = (
-            part.get_name(),
-            part.get_help().ok_or("a part without help")?,
-        );
-        match directory.join(format!("{name}.md")).exists() {
-            true => writeln!(page, "| [{name}]({name}.md) | {what} |")?,
-            false => writeln!(page, "| {name} (no results) | {what} |")?,
+    for part in Part::value_variants() {
+        let value = part.to_possible_value().ok_or("a part without a name")?;
+        let name = value.get_name();
+        let what = value.get_help().ok_or("a part without help")?;
+        if directory.join(format!("{name}.md")).exists() {
+            writeln!(page, "| [{name}]({name}.md) | {what} |")?;
+        } else if part.has_tracked_page() {
+            writeln!(page, "| {name} (no results) | {what} |")?;
         }
     }
     Ok(fs::write(directory.join("README.md"), page)?)

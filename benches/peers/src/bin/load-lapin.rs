@@ -36,14 +36,24 @@ async fn run(options: &'static Options, meter: &'static Meter) -> Result<(), Fai
     let connection =
         Connection::connect_with_config(&options.uri(), properties, tls, runtime).await?;
     let channel = connection.create_channel().await?;
+    let orders = || Orders {
+        channel: channel.clone(),
+        messages: options.contents(),
+    };
     match options.work {
-        Work::Confirmed | Work::Tasks => {
+        Work::Confirmed | Work::Tasks | Work::InTurn => {
             channel.confirm_select(Default::default()).await?;
-            let orders = Orders {
-                channel,
-                messages: options.contents(),
-            };
-            publishing::run(Box::leak(Box::new(orders)), options, meter).await?;
+            publishing::run(Box::leak(Box::new(orders())), options, meter).await?;
+        }
+        Work::Unconfirmed => {
+            let orders = orders();
+            for numbers in meter.phases() {
+                for number in numbers {
+                    orders.send(number).await?;
+                }
+                // The answer comes after all earlier publishes were read.
+                channel.basic_qos(0, Default::default()).await?;
+            }
         }
         Work::Consume | Work::Worker => consume(&channel, options, meter).await?,
         Work::Fill => return options.not_done(),
@@ -92,7 +102,10 @@ async fn consume(
     channel
         .basic_qos(options.prefetch()?, Default::default())
         .await?;
-    let consume = BasicConsumeOptions::default();
+    let consume = BasicConsumeOptions {
+        no_ack: options.ack_every == 0,
+        ..BasicConsumeOptions::default()
+    };
     let (queue, arguments) = (options.source().into(), FieldTable::default());
     let mut consumer = channel
         .basic_consume(queue, "".into(), consume, arguments)

@@ -2,7 +2,9 @@
 
 mod codec;
 mod growth;
+mod latency;
 mod matrix;
+mod memory;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -25,6 +27,8 @@ pub(super) fn run(part: Part, context: &Context) -> Result<Measured, Failure> {
     match part {
         Part::Targets | Part::Live | Part::Tls => matrix::run(part, context),
         Part::Codec => codec::run(context),
+        Part::Latency => latency::run(context),
+        Part::Memory => memory::run(context),
         Part::Growth => growth::run(context),
     }
 }
@@ -41,6 +45,7 @@ const CLIENT: Client = Client::new(OURS, "load-client");
 /// A bare channel.
 const AMQP_CLIENT: Client = Client::new(OURS, "load-amqp-client");
 const SOCKET: Client = Client::new(results::SOCKET, "load-socket");
+const RABBITMQ_C: Client = Client::new("rabbitmq-c", "load-rabbitmq-c");
 const AMQPRS: Client = Client::new("amqprs", "load-amqprs");
 const BUNNY: Client = Client::new(results::BUNNY, "load-bunny");
 const CLOUDAMQP: Client = Client::new("CloudAMQP", "load-cloudamqp");
@@ -122,9 +127,11 @@ impl Job {
         }
     }
 
+    /// All that are there.
     fn entries(&self, context: &Context, clients: &[Client]) -> Vec<Entry> {
         clients
             .iter()
+            .filter(|client| client.program != RABBITMQ_C.program || context.programs.rabbitmq_c)
             .map(|client| Entry {
                 name: client.name.into(),
                 load: self.load(context, *client),
