@@ -35,7 +35,7 @@ impl Builder {
     pub(super) fn new(version: Version) -> Self {
         Self {
             version,
-            series: version.name(),
+            series: version.series(),
             plugins: Vec::new(),
             tls: None,
             cluster_port: None,

@@ -25,6 +25,16 @@ impl Version {
             Self::V4_3 => "4.3",
         }
     }
+
+    /// The series that a node of this version runs: its own, unless `AMQP_RABBITMQ` names an
+    /// optional series that counts as this version.
+    pub(super) fn series(self) -> &'static str {
+        let chosen = std::env::var("AMQP_RABBITMQ").unwrap_or_default();
+        OPTIONAL
+            .into_iter()
+            .find(|&(series, version)| series == chosen && version == self)
+            .map_or(self.name(), |(series, _)| series)
+    }
 }
 
 /// The series that `scripts/setup` installs only when they are named, each with the version whose

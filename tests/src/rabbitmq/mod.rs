@@ -111,6 +111,11 @@ impl Broker {
         self.0.version
     }
 
+    /// The series that the node runs, such as `4.2`. Several count as [`Version::V4_0`].
+    pub fn series(&self) -> &'static str {
+        self.0.install.series
+    }
+
     /// The address for AMQP without TLS.
     pub fn address(&self) -> SocketAddr {
         (self.0.ports.host, self.0.ports.amqp).into()

@@ -58,6 +58,14 @@ impl Broker {
         }
     }
 
+    /// Its series of RabbitMQ, for what differs among those that count as [`Version::V4_0`].
+    pub fn series(&self) -> &'static str {
+        match self {
+            Self::Node(node) => node.series(),
+            Self::Memory(_) => "4.0",
+        }
+    }
+
     /// Where it listens.
     pub fn address(&self) -> SocketAddr {
         match self {

@@ -3,7 +3,6 @@
 use amqp_client::codec::{ReplyCode, table};
 use amqp_client::error::{CloseCause, Error, ErrorKind, HandshakeError, Initiator};
 use amqp_client::{AuthError, ConnectOptions, Connection, Sasl};
-use amqp_tests::Version;
 
 use crate::broker::{Broker, ODD_VHOST};
 use crate::support::{no_connection_left, soon};
@@ -36,8 +35,8 @@ async fn large_login(broker: &'static Broker) {
     let properties = table! { "large" => "x".repeat(7000) };
     let opening = Connection::open(options(broker).client_properties(properties));
     let opened = soon("an answer", opening).await;
-    match broker.version() {
-        Version::V3_10 | Version::V4_0 => {
+    match broker.series() {
+        "3.10" | "3.13" | "4.0" => {
             let error = opened.unwrap_err();
             let login = error.handshake();
             assert!(
@@ -45,16 +44,16 @@ async fn large_login(broker: &'static Broker) {
                 "{error}"
             );
         }
-        Version::V4_3 => opened.unwrap().close().await.unwrap(),
+        _ => opened.unwrap().close().await.unwrap(),
     }
 }
 
 async fn small_frame_max(broker: &'static Broker) {
     let opening = Connection::open(options(broker).frame_max(4096));
     let opened = soon("an answer", opening).await;
-    match broker.version() {
-        Version::V3_10 | Version::V4_0 => opened.unwrap().close().await.unwrap(),
-        Version::V4_3 => {
+    match broker.series() {
+        "3.10" | "3.13" | "4.0" => opened.unwrap().close().await.unwrap(),
+        _ => {
             let error = opened.unwrap_err();
             let tuning = error.handshake();
             assert!(

@@ -5,7 +5,6 @@ use std::time::Duration;
 use amqp_client::codec::{Frame, Limits, Method, RawFrame, ReplyCode, short};
 use amqp_client::error::{CloseCause, ErrorKind, Initiator, UsageError};
 use amqp_client::{ConnectOptions, Connection, Message, Outcome, UnknownReason};
-use amqp_tests::Version;
 use amqp_tests::proxy::{Flow, Link};
 use amqp_tests::rabbitmq::Vhost;
 use tokio::runtime::Handle;
@@ -34,12 +33,8 @@ async fn server_properties_and_agreed_limits(broker: &'static Broker) {
     let server = connection.server();
     assert_eq!(server.properties.get_str("product"), Some("RabbitMQ"));
     let version = server.properties.get_str("version").unwrap();
-    let expected = match broker.version() {
-        Version::V3_10 => "3.10.",
-        Version::V4_0 => "4.0.",
-        Version::V4_3 => "4.3.",
-    };
-    assert!(version.starts_with(expected), "{version}");
+    let expected = format!("{}.", broker.series());
+    assert!(version.starts_with(&expected), "{version}");
     assert!(server.has_capability("publisher_confirms"));
     assert!(server.has_capability("basic.nack"));
     assert!(!server.has_capability("no.such.thing"));

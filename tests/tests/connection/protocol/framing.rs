@@ -103,9 +103,9 @@ fn header_of_size(len: usize) -> Message {
 
 async fn smallest_frames(broker: &'static Broker) {
     let vhost = broker.vhost("facts").await;
-    let smallest = match broker.version() {
-        Version::V3_10 | Version::V4_0 => 4096,
-        Version::V4_3 => 8192,
+    let smallest = match broker.series() {
+        "3.10" | "3.13" | "4.0" => 4096,
+        _ => 8192,
     };
     let options = ConnectOptions::try_from(vhost.uri.as_str())
         .unwrap()

@@ -67,11 +67,11 @@ async fn direct_reply_to(broker: &'static Broker) {
     // A mandatory reply is returned even though it arrives.
     let mandatory = answering.publish("", back, answer("again").mandatory());
     let outcome = soon("an outcome", mandatory.await.unwrap()).await;
-    match broker.version() {
-        Version::V3_10 | Version::V4_0 => {
+    match broker.series() {
+        "3.10" | "3.13" | "4.0" | "4.1" => {
             assert!(matches!(outcome, Outcome::Returned(_)), "{outcome:?}");
         }
-        Version::V4_3 => assert_eq!(outcome, Outcome::Acked),
+        _ => assert_eq!(outcome, Outcome::Acked),
     }
     assert_eq!(next_delivery(&mut replies).await.body(), b"again");
     server.close().await.unwrap();
