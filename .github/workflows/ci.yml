@@ -52,10 +52,13 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 90
     container:
-      # The expected errors in tests/misuse are in the words of this compiler.
+      # The version in scripts/rust-version, whose lints and wording are fatal.
       image: rust:1.95-bookworm
       # Tests wait for the processes of RabbitMQ nodes to disappear, so something has to reap them.
       options: --init
+    env:
+      # The stage `live` is a part of `long` here, so it must not take another RabbitMQ.
+      AMQP_STRICT: 1
     steps:
       - uses: actions/checkout@v4
         with:
@@ -68,9 +71,32 @@ jobs:
           key: tools-${{ hashFiles('scripts/breaking-changes') }}
       - run: git config --global --add safe.directory "$PWD"
       - run: rustup component add clippy rustfmt
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.stage }}
       - run: scripts/test "$STAGE"
         env:
           STAGE: ${{ matrix.stage }}
+
+  # The README's two commands as a newcomer runs them: on Ubuntu, where RabbitMQ comes from conda-forge. Lints are only printed.
+  compilers:
+    name: Rust ${{ matrix.rust }}
+    strategy:
+      fail-fast: false
+      matrix:
+        # The first is `rust-version` in Cargo.toml.
+        rust: ["1.88", stable]
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    env:
+      RUSTUP_TOOLCHAIN: ${{ matrix.rust }}
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+      - uses: Swatinem/rust-cache@v2
+      - run: scripts/demo
+      - run: scripts/test
+      - run: cargo test --locked -p amqp-misuse -- --nocapture
 
   # The jobs above have fixed seeds, and gate a release. This one looks for faults that those seeds miss.
   new-seeds:
@@ -84,6 +110,7 @@ jobs:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$PWD"
       - run: rustup component add clippy rustfmt
+      - uses: Swatinem/rust-cache@v2
       - run: scripts/test new-seeds
         env:
           # Each run has a new number, and a re-run keeps it.
@@ -99,6 +126,7 @@ jobs:
     timeout-minutes: 45
     steps:
       - uses: actions/checkout@v4
+      - uses: Swatinem/rust-cache@v2
       - run: cargo test --locked --no-fail-fast
       - run: cargo check --locked -p amqp-examples --all-targets
       # The tests of these tools need Linux.
