@@ -48,6 +48,7 @@ pub(super) fn checks() -> Vec<Check> {
             .sends("a body of 20 times frame-max less 8 octets; basic.get")
             .expects("the same body, in frames within the frame-max")
             .harm(Harm::Messages)
+            .large()
             .run(async |cx| body_comes_back(cx, |full| 20 * full).await),
         check("limits/body-of-4-mib")
             .must(
@@ -57,6 +58,7 @@ pub(super) fn checks() -> Vec<Check> {
             .sends("a body of 4 MiB; basic.get")
             .expects("the same body, in frames within the frame-max")
             .harm(Harm::Messages)
+            .large()
             .run(async |cx| body_comes_back(cx, |_| 4 << 20).await),
         check("limits/header-of-one-full-frame")
             .must(

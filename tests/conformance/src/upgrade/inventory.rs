@@ -6,7 +6,7 @@ use amqp_broker::Export;
 
 use super::scenarios::{ONCE, TOPICS, Topic};
 use super::shape::{DEAD_LETTERS, Shape};
-use super::step::Step;
+use super::step::{Form, Step};
 
 /// Stands in for an operator's export. Each queue is named for its shape.
 pub(crate) const COMMON_QUEUES: &str = include_str!("common-queues.json");
@@ -49,6 +49,15 @@ pub(crate) struct Trial<'a> {
     pub(super) steps: &'static [Step],
     pub(super) shape: Shape,
     pub(super) queues: &'a [String],
+}
+
+impl Trial<'_> {
+    /// Whether it publishes a message of a mebibyte or more.
+    pub(super) fn is_large(&self) -> bool {
+        let is_large =
+            |step: &Step| matches!(step, Step::Publish(_, Form::Bytes(size)) if *size >= 1 << 20);
+        self.steps.iter().any(is_large)
+    }
 }
 
 impl Inventory {

@@ -44,7 +44,7 @@ impl Run<'_> {
             .inspect(|refusal| tell(refusal.is_some()));
         let (refused, mut found): (Vec<_>, Vec<_>) = refusals.flat_map(stream::iter).unzip().await;
 
-        let rest = stream::iter(rest).map(async |trial| {
+        let play = async |trial: &Trial<'_>| {
             let outcomes = match refused.contains(&&trial.shape) {
                 true => None,
                 false => self.settle(trial).await,
@@ -52,8 +52,12 @@ impl Run<'_> {
             let found = outcomes.map_or(Vec::new(), |both| self.compare(trial, &both));
             tell(!found.is_empty());
             found
-        });
-        found.extend(rest.buffered(self.jobs).collect::<Vec<_>>().await);
+        };
+        // A large message is played alone, so that its memory adds to nothing else.
+        for together in rest.chunk_by(|one, next| !one.is_large() && !next.is_large()) {
+            let played = stream::iter(together).map(&play).buffered(self.jobs);
+            found.extend(played.collect::<Vec<_>>().await);
+        }
         changes::fold(found.into_iter().flatten().collect())
     }
 
