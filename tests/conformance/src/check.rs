@@ -13,6 +13,7 @@ use crate::extension::Extension;
 use crate::failure::Failure;
 use crate::harm::Harm;
 use crate::labels::Labels;
+use crate::size::Size;
 
 /// A named check of one rule.
 pub struct Check {
@@ -33,6 +34,8 @@ pub struct Check {
     pub hurts: bool,
     /// Whether it moves many megabytes. It then runs alone, or it would make others time out.
     pub(crate) is_large: bool,
+    /// The size at which it runs, if it is a heavy check.
+    pub(crate) size: Option<Size>,
     /// How long it may take at most, cleaning up not counted.
     pub deadline: Duration,
     pub(crate) labels: Labels,
@@ -125,6 +128,7 @@ pub fn check(name: &'static str) -> Builder {
         expects: "",
         hurts: false,
         is_large: false,
+        size: None,
         deadline: DEADLINE,
         labels: Labels::default(),
     }
@@ -142,6 +146,7 @@ pub struct Builder {
     expects: &'static str,
     hurts: bool,
     is_large: bool,
+    size: Option<Size>,
     deadline: Duration,
     labels: Labels,
 }
@@ -194,6 +199,13 @@ impl Builder {
     pub(crate) fn large(mut self) -> Self {
         (self.is_large, self.deadline) = (true, 3 * DEADLINE);
         self
+    }
+
+    /// Its full size could harm others on a small broker, so it runs small unless the user asks for
+    /// more. It takes its numbers from [`Context::size`], and runs alone at either size.
+    pub(crate) fn heavy(mut self) -> Self {
+        self.size = Some(Size::Small);
+        self.large()
     }
 
     /// How long it may take at most; [`DEADLINE`] unless said.
@@ -253,6 +265,7 @@ impl Builder {
             expects: self.expects,
             hurts: self.hurts,
             is_large: self.is_large,
+            size: self.size,
             deadline: self.deadline,
             labels: self.labels,
             body,
@@ -261,6 +274,14 @@ impl Builder {
 }
 
 impl Check {
+    /// Makes a heavy check, such as `queue.classic/large-backlog`, run at its full size. That can
+    /// raise an alarm on a small broker, or use up its channels. Other checks stay as they are.
+    #[must_use]
+    pub fn at_full_size(mut self) -> Self {
+        self.size = self.size.and(Some(Size::Full));
+        self
+    }
+
     /// The part of the name before the slash.
     pub fn group(&self) -> &'static str {
         self.name.split('/').next().unwrap_or(self.name)

@@ -122,7 +122,13 @@ struct RunArguments {
     /// Runs each check a second time with its messages sent in pieces.
     #[arg(long)]
     chop: bool,
-    /// Runs checks too that hurt a broker which others use: alarms, closed connections.
+    /// Runs the heavy checks at their full size: queues of 40 MiB, and 2,047 channels, consumers or
+    /// bindings. On a small broker that can raise an alarm, or cost other programs their
+    /// connections. A --filter that is the exact name of a check does so for that check.
+    #[arg(long)]
+    full_size: bool,
+    /// Runs checks too that hurt a broker which others use: alarms, closed connections. Implies
+    /// --full-size.
     #[arg(long)]
     hurt: bool,
     /// A program that does to the broker what no client can, for checks that hurt: run with `raise-alarm`, `clear-alarm`
@@ -135,6 +141,14 @@ struct RunArguments {
     /// shown.
     #[arg(long, value_name = "COMMAND")]
     restart: Option<String>,
+}
+
+impl RunArguments {
+    /// Whether the user has asked for the full size of this check.
+    fn wants_full_size(&self, check: &str) -> bool {
+        let is_named = self.common.filter.iter().any(|glob| glob.glob() == check);
+        self.full_size || self.hurt || is_named
+    }
 }
 
 /// Wrong arguments, or files that cannot be read or written.
@@ -348,7 +362,11 @@ async fn check(
         restart: arguments.restart.clone().map(Control::command),
         ..Options::default()
     };
-    let checks = checks.into_iter().map(Rc::new).collect();
+    let sized = |check: Check| match arguments.wants_full_size(check.name) {
+        true => check.at_full_size(),
+        false => check,
+    };
+    let checks = checks.into_iter().map(sized).map(Rc::new).collect();
     let ran: Ran = run(arguments, &plan, &target, checks, broker, &options).await?;
     // A disk may be full: that costs the file, not the report.
     let written = write_files(&arguments.common, &ran.report, &ran.queue_limits);
@@ -433,7 +451,7 @@ async fn run(
                 progress.add(result)
             })
             .await;
-        let report = Report {
+        let mut report = Report {
             broker,
             target: target.to_string(),
             profile: arguments.common.profile.clone(),
@@ -442,7 +460,7 @@ async fn run(
             results: found.results,
             incidents: found.incidents,
         };
-        let queue_limits: Vec<String> = queue_limits::find(&report, target, options).await;
+        let queue_limits: Vec<String> = queue_limits::find(&mut report, target, options).await;
         if let Some(broker) = anchored {
             broker.sweep().await;
             eprint!("{}", broker.warning().unwrap_or_default());

@@ -11,6 +11,7 @@ use crate::control::Control;
 use crate::event::Event;
 use crate::failure::Failure;
 use crate::record::{Leftover, Record};
+use crate::size::Size;
 use crate::target::Target;
 use crate::wire::{Chop, Wire};
 
@@ -26,6 +27,7 @@ pub struct Context {
     chop: Chop,
     factor: f64,
     may_hurt: bool,
+    size: Size,
 }
 
 /// What the names of all queues and exchanges begin with, in the suite and in the fuzzer.
@@ -57,6 +59,7 @@ impl Context {
             chop,
             factor,
             may_hurt: false,
+            size: Size::Small,
         }
     }
 
@@ -67,6 +70,15 @@ impl Context {
     /// Whether the user accepts that others on the broker notice the run (`--hurt`).
     pub(crate) fn may_hurt(&self) -> bool {
         self.may_hurt
+    }
+
+    pub(crate) fn sized(self, size: Size) -> Self {
+        Self { size, ..self }
+    }
+
+    /// How much a heavy check may ask of the broker.
+    pub(crate) fn size(&self) -> Size {
+        self.size
     }
 
     /// A TCP connection on which nothing has been said yet.

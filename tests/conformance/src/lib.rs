@@ -42,6 +42,7 @@ mod record;
 pub mod report;
 pub mod runner;
 mod shorthand;
+mod size;
 mod stream;
 pub mod target;
 mod tls;

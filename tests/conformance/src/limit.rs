@@ -19,6 +19,19 @@ pub(crate) fn reached(method: &Method<'_>) -> Option<String> {
     (is_refusal && is_named_in(&text)).then(|| escape::line(&text))
 }
 
+/// The broker's text as one line, if this method refuses a message because of `max_message_size`.
+///
+/// Only a heavy check has this excuse. Waiting for room does not help, and to other checks and
+/// commands the refusal is a result.
+pub(crate) fn message_size(method: &Method<'_>) -> Option<String> {
+    let Method::ChannelClose(close) = method else {
+        return None;
+    };
+    let text = close.reply_text.to_string_lossy();
+    let is_too_large = text.starts_with("PRECONDITION_FAILED - message size ");
+    is_too_large.then(|| escape::line(&text))
+}
+
 /// The broker's text, if the transcript of a generated conversation has such a close.
 pub(crate) fn reached_in(transcript: &str) -> Option<&str> {
     transcript
@@ -53,6 +66,10 @@ mod tests {
             "NOT_ALLOWED - access to vhost 'v' refused for user 'u': connection limit (10) is reached",
             "NOT_ALLOWED - connection refused: node connection limit (10) is reached",
             "NOT_ALLOWED - number of channels opened for user 'u' has reached the maximum allowed user limit of 200",
+            "NOT_ALLOWED - number of channels opened on node 'rabbit@a' has reached the maximum allowed limit of 500",
+            "NOT_ALLOWED - connection refused for user 'u': user connection limit (10) is reached",
+            "PRECONDITION_FAILED - cannot declare queue 'q': queue limit in cluster (10) is reached",
+            "PRECONDITION_FAILED - cannot declare exchange 'x' in vhost 'v': exchange limit of 10 is reached",
             "NOT_ALLOWED - reached maximum (10) of consumers per channel",
             "PRECONDITION_FAILED - cannot declare queue 'q': queue limit in vhost 'v' (10) is reached",
             "PRECONDITION_FAILED - cannot declare queue 'qqqqqqqq...",

@@ -78,6 +78,11 @@ pub(crate) async fn limits(
     found
 }
 
+/// Whether this sentence of [`limits`] is about how much a queue holds.
+pub(crate) fn is_about_length(limit: &str) -> bool {
+    limit.ends_with(" bytes.")
+}
+
 /// What a report says about these limits, in whole lines. Without a limit that is nothing.
 pub(crate) fn notice(limits: &[String]) -> String {
     let advice: &str = "A policy may be the cause of these failures. Ask the operator, or use a virtual host without policies.";

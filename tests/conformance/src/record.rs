@@ -41,6 +41,8 @@ pub(crate) struct Record {
     pub(crate) needs_bare_tcp: Cell<bool>,
     /// The broker's text, if it has refused something because a limit is reached.
     pub(crate) limit: RefCell<Option<String>>,
+    /// The broker's text, if it has refused a message as too large.
+    pub(crate) size_limit: RefCell<Option<String>>,
     /// The broker's reason, while it blocks a connection.
     pub(crate) alarm: RefCell<Option<String>>,
     /// From the properties of the broker.
@@ -92,6 +94,7 @@ impl Record {
             lost_a_message: Cell::new(false),
             needs_bare_tcp: Cell::new(false),
             limit: RefCell::default(),
+            size_limit: RefCell::default(),
             alarm: RefCell::default(),
             capabilities: RefCell::default(),
             endings: RefCell::default(),
@@ -155,6 +158,9 @@ impl Record {
                 Some(method) => {
                     if let Some(text) = limit::reached(&method) {
                         self.limit.borrow_mut().get_or_insert(text);
+                    }
+                    if let Some(text) = limit::message_size(&method) {
+                        self.size_limit.replace(Some(text));
                     }
                     self.usage.passes(connection, frame.channel, &method);
                 }

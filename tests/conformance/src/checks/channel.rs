@@ -138,11 +138,12 @@ pub(super) fn checks() -> Vec<Check> {
                 Text("4.3 Channel Multiplexing"),
                 "channels of one connection live side by side",
             )
-            .sends("channel.open on 1 to 200, without waiting; basic.qos on each")
+            .sends("channel.open on 1 to 200, or to 32 if small, without waiting; basic.qos on each")
             .expects("an answer on each")
+            .heavy()
             .run(async |cx| {
                 let mut client = cx.open().await?;
-                let all = 1..=highest(&client).min(200);
+                let all = 1..=highest(&client).min(cx.size().choose(32, 200));
                 for number in all.clone() {
                     client.send(number, channel::Open::default()).await?;
                 }

@@ -61,6 +61,8 @@
 //! - `.promised_by(extension::NACK)` makes a check count for every broker that announces the
 //!   extension.
 //! - `.hurts()` is for what others on the broker would notice; `cx.control("raise-alarm")` asks the operator.
+//! - A run has a stated footprint, which `tests/suite/footprint.rs` measures. A check that needs
+//!   more is `.heavy()`, and takes its numbers from `cx.size()`. A script has the key `heavy`.
 //! - Every check needs a wrong broker that it catches: one line in the file of its group under `tests/wrong_brokers`, run
 //!   by `cargo test -p amqp-conformance --test wrong_brokers NAME`. A check that a real RabbitMQ does not pass has one.
 //!   One that no RabbitMQ passes needs a mended broker that it passes: a line in `tests/wrong_brokers/mended.rs`.

@@ -12,32 +12,50 @@ use crate::policy::{self, Demand};
 use crate::preflight;
 use crate::report::{CheckResult, Report};
 use crate::runner::Options;
+use crate::size::Size;
 use crate::target::Target;
 use crate::wire::Chop;
 
-/// What the checks `large-backlog` put into a queue.
-const LARGE: Demand = Demand {
-    messages: 1280,
-    body_size: 32 << 10,
-    ..Demand::USUAL
-};
+/// What the names of the heavy checks that fill a queue have in them.
+const BACKLOG: &str = "/large-backlog";
+/// How many messages those checks put into a queue.
+const BACKLOG_MESSAGES: u64 = 1280;
 
 /// A sentence for each limit. Without a failure that a limit could explain, nothing is sent.
-pub(super) async fn find(report: &Report, target: &Target, options: &Options) -> Vec<String> {
+/// A large backlog that does not fit its queue then counts as not checked in full.
+pub(super) async fn find(report: &mut Report, target: &Target, options: &Options) -> Vec<String> {
     let context: Context = preflight::context(target, options.timeout_factor, Chop::Nothing);
     let leftovers = Leftovers::default();
     let mut limits: Vec<String> = Vec::new();
     for demand in demands(report) {
         if !options.interrupted.get() {
             let prefix: String = context.name("queue").to_string();
-            limits.extend(policy::limits(&context, &prefix, demand, &leftovers).await);
+            let found = policy::limits(&context, &prefix, demand, &leftovers).await;
+            excuse_backlogs(report, demand, &found);
+            limits.extend(found);
         }
+    }
+    if advice::surprises(report).is_empty() {
+        limits.clear();
     }
     leftovers.sweep(&context, |_| true).await;
     if let Some(warning) = leftovers.warning(&format!("{PREFIX}.")) {
         let _ = write!(io::stderr(), "{warning}");
     }
     limits
+}
+
+fn excuse_backlogs(report: &mut Report, demand: Demand, limits: &[String]) {
+    let length = limits.iter().find(|limit| policy::is_about_length(limit));
+    let (Some(queue_type), Some(length)) = (demand.queue_type, length) else {
+        return;
+    };
+    let backlog = format!("queue.{queue_type}{BACKLOG}");
+    for result in &mut report.results {
+        if result.check.starts_with(&backlog) && result.expected.is_some() {
+            result.cut_short_by(length);
+        }
+    }
 }
 
 /// One for each type of queue with such a failure.
@@ -54,8 +72,10 @@ fn demands(report: &Report) -> Vec<Demand> {
     surprises.retain(|result| result.transcript.contains("basic.publish"));
     let mut demands: BTreeMap<Option<&str>, Demand> = BTreeMap::new();
     for check in checks::all() {
+        let Some(result) = surprises.iter().find(|result| result.check == check.name) else {
+            continue;
+        };
         let queue_type: Option<&'static str> = match check.group() {
-            _ if !surprises.iter().any(|result| result.check == check.name) => continue,
             "queue.classic" => Some("classic"),
             "queue.quorum" => Some("quorum"),
             // A stream drops whole segments, and at no certain time.
@@ -63,8 +83,13 @@ fn demands(report: &Report) -> Vec<Demand> {
             _ => None,
         };
         let demand: &mut Demand = demands.entry(queue_type).or_insert(Demand::USUAL);
-        if check.name.contains("/large-backlog") {
-            *demand = LARGE;
+        if check.name.contains(BACKLOG) {
+            let size = match result.is_small() {
+                true => Size::Small,
+                false => Size::Full,
+            };
+            demand.messages = BACKLOG_MESSAGES;
+            demand.body_size = demand.body_size.max(size.backlog_body());
         }
         demand.queue_type = queue_type;
         demand.needs_drop_head = report.broker.starts_with("RabbitMQ ");

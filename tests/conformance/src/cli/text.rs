@@ -220,8 +220,15 @@ fn sum(report: &Report) -> String {
 /// The command that runs the check of this result again.
 fn repeat(arguments: &RunArguments, plan: &Plan, target: &Target, result: &CheckResult) -> String {
     let (name, chopped) = result.repeated_by();
-    let hurts = arguments.hurt && checks::all().iter().any(|it| it.name == name && it.hurts);
-    let mut words = vec!["--filter".to_owned(), name.to_owned()];
+    let check = checks::all().into_iter().find(|check| check.name == name);
+    let hurts = arguments.hurt && check.as_ref().is_some_and(|check| check.hurts);
+    let is_heavy = check.is_some_and(|check| check.size.is_some());
+    let filter = match is_heavy && !arguments.wants_full_size(name) {
+        // The exact name would ask for the full size.
+        true => format!("*{name}"),
+        false => name.to_owned(),
+    };
+    let mut words = vec!["--filter".to_owned(), filter];
     words.extend(chopped.then(|| "--chop".to_owned()));
     // A newer check fails the run if an older one needs it, and that one does not run again.
     let newer = plan.profile.as_ref().is_some_and(|it| it.predates(name));
@@ -255,6 +262,7 @@ fn repeat_all(arguments: &RunArguments, target: &Target, option: String) -> Stri
             .map(|level: &Level| format!("--level={level}")),
     );
     words.extend(arguments.chop.then(|| "--chop".to_owned()));
+    words.extend(arguments.full_size.then(|| "--full-size".to_owned()));
     words.extend(hurting(arguments).filter(|_| arguments.hurt));
     command(arguments, target, words)
 }

@@ -48,6 +48,9 @@ pub fn document(checks: &[Check]) -> Result<String, ProfileError> {
         if let Some(extension) = check.labels.promised_by {
             let _ = writeln!(out, "- Capability: `{}`", extension.capability);
         }
+        if check.size.is_some() {
+            let _ = writeln!(out, "- Heavy: runs small without `--full-size`");
+        }
         if check.hurts {
             let _ = writeln!(out, "- Hurts a shared broker: needs `--hurt`");
         }

@@ -21,7 +21,7 @@ use crate::failure::Failure;
 use crate::harm::Harm;
 use crate::incident::Incident;
 use crate::profile::Profile;
-use crate::verdict::Verdict;
+use crate::verdict::{IN_PART, Verdict};
 
 pub(crate) use breaches::Breaches;
 pub use document::{document, summary};
@@ -44,6 +44,8 @@ pub(crate) const UNSUPPORTED: &str = "unsupported";
 pub(crate) const NEWER: &str = "newer than the profile, which ";
 /// What is found of a check that needs more than the operator allows. The detail is the broker's text.
 const LIMIT: &str = "a limit of the broker";
+/// Why a heavy check is checked only in part by default.
+const SMALL: &str = "a heavy check runs small without --full-size";
 /// What is found of a check that is skipped over TLS.
 const BARE_TCP: &str = "it needs bare TCP";
 /// The target of a run with a client.
@@ -240,6 +242,35 @@ impl CheckResult {
         if !matches!(self.verdict, Verdict::Passed | Verdict::Deviation) {
             self.discard_outcome(LIMIT, Some(text));
         }
+    }
+
+    /// A heavy check has met this limit, which is the operator's choice and fails no run.
+    pub(crate) fn cut_short_by(&mut self, limit: &str) {
+        if self.verdict != Verdict::Deviation {
+            self.verdict = Verdict::Informational;
+            (self.expected, self.found, self.detail) = (None, None, None);
+            (self.reason, self.instead) = (None, None);
+        }
+        self.observed = Some(format!("{IN_PART}{limit}"));
+    }
+
+    /// A heavy check has run small. A known fault may need the full size, or look different without
+    /// it, so its deviation is not stale.
+    pub(crate) fn mark_as_small(&mut self) {
+        self.verdict = match (self.verdict, &self.found) {
+            (Verdict::StaleDeviation, Some(_)) => Verdict::Deviation,
+            (Verdict::StaleDeviation, None) => Verdict::Informational,
+            (verdict, _) => verdict,
+        };
+        self.observed = Some(match self.observed.take() {
+            Some(note) => format!("{note}; {SMALL}"),
+            None => format!("{IN_PART}{SMALL}"),
+        });
+    }
+
+    pub(crate) fn is_small(&self) -> bool {
+        let observed = self.observed.as_deref();
+        observed.is_some_and(|note| note.ends_with(SMALL))
     }
 
     /// The check needs bare TCP, and the run has TLS. That fails no run.

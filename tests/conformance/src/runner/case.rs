@@ -21,6 +21,7 @@ use crate::incident::Lost;
 use crate::profile::Profile;
 use crate::record::{Leftover, Record};
 use crate::report::{AFTER, CheckResult, label};
+use crate::size::Size;
 use crate::wire::Chop;
 
 /// Whether the broker is asked if it still serves, after the check and after each part of its teardown. The answers
@@ -86,13 +87,20 @@ impl Run {
             Chop::Nothing
         };
         let began = Instant::now();
-        let outcome = attempt(&case.check, self.context(&record, chop), self.factor()).await;
+        let size = match self.options.hurt {
+            true => case.check.size.and(Some(Size::Full)),
+            false => case.check.size,
+        };
+        let context = self.context(&record, chop);
+        let context = context.sized(size.unwrap_or(Size::Small));
+        let outcome = attempt(&case.check, context, self.factor()).await;
         let outcome: Result<(), Failure> = record.ensure_no_flood().and(outcome);
         let took = began.elapsed();
         if outcome.is_ok() {
             record.passed();
         }
-        let limit: Option<String> = record.limit.take();
+        let size_limit = record.size_limit.take().filter(|_| size.is_some());
+        let limit: Option<String> = record.limit.take().or(size_limit);
         let outcome: Result<(), Failure> = match limit {
             Some(_) => outcome,
             None => self.unless_lacking(&case, &record, outcome).await,
@@ -128,6 +136,7 @@ impl Run {
             capabilities: record.capabilities.take(),
             breaches: record.breaches(),
             case,
+            size,
             outcome,
             failed_basic,
             used,
@@ -208,6 +217,8 @@ pub const PANIC: &str = "panic";
 /// What became of a case.
 pub(super) struct Ran {
     pub(super) case: Case,
+    /// The size at which it ran, if it is a heavy check.
+    pub(super) size: Option<Size>,
     pub(super) outcome: Result<(), Failure>,
     pub(super) failed_basic: Option<FailedBasic>,
     /// The basic checks of the methods that it sent.
@@ -271,6 +282,7 @@ impl Ran {
     ) -> CheckResult {
         let ran = Self {
             case: Case::new(order, Rc::new(fault.action.rule()), false),
+            size: None,
             outcome: Err(fault.failure.clone()),
             failed_basic: None,
             used: Vec::new(),
@@ -319,8 +331,12 @@ impl Ran {
         {
             result.count_loss();
         }
-        if let Some(text) = self.limit.filter(|_| self.lost.is_none()) {
-            result.blame_limit(text);
+        match (self.limit, self.size) {
+            _ if self.lost.is_some() => {}
+            (Some(text), Some(_)) => result.cut_short_by(&text),
+            (Some(text), None) => result.blame_limit(text),
+            (None, Some(Size::Small)) => result.mark_as_small(),
+            (None, Some(Size::Full) | None) => {}
         }
         if self.needs_bare_tcp && self.lost.is_none() {
             result.skip_over_tls();

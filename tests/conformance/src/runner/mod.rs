@@ -58,7 +58,7 @@ pub struct Options {
     pub timeout_factor: f64,
     /// Whether each check runs a second time with its messages sent in pieces.
     pub chop: bool,
-    /// Whether checks that hurt a shared broker run too.
+    /// Whether checks that hurt a shared broker run too, and heavy checks run at their full size.
     pub hurt: bool,
     /// Who does to the broker what no client can.
     pub control: Option<Control>,
@@ -113,6 +113,10 @@ pub struct Found {
 /// When RabbitMQ says that a limit is reached, such as that of connections, fewer checks run at
 /// once, and those that met it run again alone. One that needs more than the limit allows has the
 /// verdict [`Verdict::NotRun`], with the broker's text as its [detail](CheckResult::detail).
+///
+/// A heavy check runs small, unless it is [at its full size](Check::at_full_size) or the run may
+/// [hurt](Options::hurt). A small run makes no deviation stale. A heavy check that meets a limit is
+/// [`Verdict::Informational`]. What is [observed](CheckResult::observed) tells of both.
 ///
 /// An extension that the broker does not announce is tried, and the plainest check of it decides whether the broker has
 /// it. A check that is [newer than the profile](Profile::with_newer_checks) and does not pass counts as a deviation.

@@ -29,7 +29,8 @@ impl Refused {
             return Some(ran);
         }
         self.leftovers.append(&mut ran.leftovers);
-        if ran.limit.is_none() || ran.case.refusals == REPEATS {
+        // A heavy check has run alone, and would only take the room from other programs again.
+        if ran.limit.is_none() || ran.size.is_some() || ran.case.refusals == REPEATS {
             return Some(ran);
         }
         ran.case.refusals += 1;

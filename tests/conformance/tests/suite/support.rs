@@ -21,7 +21,7 @@ pub(crate) async fn target(broker: &Broker) -> Target {
     Target::parse(&vhost.uri).expect("the harness makes URIs")
 }
 
-/// Runs the whole suite. The slowest checks need `AMQP_CONFORMANCE=long`.
+/// Runs the whole suite at its full size. The slowest checks need `AMQP_CONFORMANCE=long`.
 pub(crate) async fn run(target: &Target, profile: &Profile, options: &Options) -> Vec<CheckResult> {
     const SLOW: [&str; 3] = ["/races", "/scale-", "/large-backlog-"];
     let is_long = std::env::var_os("AMQP_CONFORMANCE").is_some();
@@ -29,6 +29,7 @@ pub(crate) async fn run(target: &Target, profile: &Profile, options: &Options) -
     let checks = checks::all()
         .into_iter()
         .filter(is_wanted)
+        .map(Check::at_full_size)
         .map(Rc::new)
         .collect();
     let found = runner::run(checks, target, Some(profile), options, |_| {}).await;

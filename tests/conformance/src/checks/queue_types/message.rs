@@ -6,6 +6,7 @@ use amqp_codec::{Limits, ShortStr, Table, Value};
 use super::script::{NOTHING, Step};
 use crate::Failure;
 use crate::event::Content;
+use crate::size::Size;
 
 /// A message that was delivered or got.
 pub(super) struct Message {
@@ -17,10 +18,10 @@ pub(super) struct Message {
 }
 
 impl Message {
-    fn new<M>(content: Content<M>, delivery_tag: u64, redelivered: bool) -> Self {
+    fn new<M>(content: Content<M>, delivery_tag: u64, redelivered: bool, size: Size) -> Self {
         let headers = content.properties.headers.unwrap_or_default();
         Self {
-            body: name_of(&content.body),
+            body: name_of(&content.body, size),
             delivery_tag,
             consumer: None,
             redelivered,
@@ -28,16 +29,16 @@ impl Message {
         }
     }
 
-    pub(super) fn got(content: Content<basic::GetOk<'static>>) -> Self {
+    pub(super) fn got(content: Content<basic::GetOk<'static>>, size: Size) -> Self {
         let (tag, redelivered) = (content.method.delivery_tag, content.method.redelivered);
-        Self::new(content, tag, redelivered)
+        Self::new(content, tag, redelivered, size)
     }
 
-    pub(super) fn delivered(content: Content<basic::Deliver<'static>>) -> Self {
+    pub(super) fn delivered(content: Content<basic::Deliver<'static>>, size: Size) -> Self {
         let (tag, redelivered) = (content.method.delivery_tag, content.method.redelivered);
         Self {
             consumer: Some(content.method.consumer_tag.clone()),
-            ..Self::new(content, tag, redelivered)
+            ..Self::new(content, tag, redelivered, size)
         }
     }
 
@@ -64,14 +65,15 @@ impl Message {
 }
 
 /// The body of a message of `fill`. Each part of it tells which message it belongs to.
-pub(super) fn numbered(number: u64) -> Vec<u8> {
-    number.to_be_bytes().repeat(4096)
+pub(super) fn numbered(number: u64, size: Size) -> Vec<u8> {
+    let part = number.to_be_bytes();
+    part.repeat(size.backlog_body() / part.len())
 }
 
 /// What a script calls a body. That of `fill` is its number, if it is intact.
-fn name_of(body: &[u8]) -> String {
+fn name_of(body: &[u8], size: Size) -> String {
     match body.first_chunk().copied().map(u64::from_be_bytes) {
-        Some(number) if body == numbered(number) => number.to_string(),
+        Some(number) if body == numbered(number, size) => number.to_string(),
         _ if body.contains(&0) => "damaged".to_owned(),
         _ => String::from_utf8_lossy(body).into_owned(),
     }

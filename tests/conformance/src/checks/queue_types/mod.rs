@@ -51,7 +51,7 @@ struct Entry {
     /// The last edition in which it may judge a broker differently than before.
     changed: Option<u32>,
     #[serde(default)]
-    large: bool,
+    heavy: bool,
     steps: Script,
 }
 
@@ -103,8 +103,8 @@ pub(super) fn checks() -> Vec<Check> {
         if let Some(harm) = case.entry.harm {
             builder = builder.harm(harm);
         }
-        if case.entry.large {
-            builder = builder.large();
+        if case.entry.heavy {
+            builder = builder.heavy();
         }
         builder.run(async move |cx| player::play(cx, case.kind, &case.entry.steps).await)
     });

@@ -215,7 +215,8 @@ impl<'a> Player<'a> {
         let Some(deliver) = event.typed::<basic::Deliver>() else {
             return Ok(Some(event));
         };
-        let message = Message::delivered(self.client.content_of(MAIN, deliver).await?);
+        let content = self.client.content_of(MAIN, deliver).await?;
+        let message = Message::delivered(content, self.cx.size());
         self.inbox.push_back(message);
         Ok(None)
     }
@@ -368,7 +369,8 @@ impl Player<'_> {
         self.open_publisher().await?;
         let (client, first) = (&mut self.client, self.published);
         self.published += step.first::<u64>()?;
-        for body in (first..self.published).map(message::numbered) {
+        for number in first..self.published {
+            let body = message::numbered(number, self.cx.size());
             client.publish(PUBLISHER, "", &self.queue, body).await?;
         }
         let confirms = client.expect_confirms_after(PUBLISHER, first, self.published);
@@ -411,7 +413,8 @@ impl Player<'_> {
             return Ok(None);
         }
         let got = verify::method(&event, MAIN)?;
-        Ok(Some(Message::got(self.client.content_of(MAIN, got).await?)))
+        let content = self.client.content_of(MAIN, got).await?;
+        Ok(Some(Message::got(content, self.cx.size())))
     }
 
     /// The next message of a step that has got so many. Only the first is waited for.
@@ -486,7 +489,7 @@ impl Player<'_> {
             }
             let deliver = verify::method(&event, DEAD_LETTERS)?;
             let letter = self.client.content_of(DEAD_LETTERS, deliver).await?;
-            shown.push(Message::delivered(letter).show(step));
+            shown.push(Message::delivered(letter, self.cx.size()).show(step));
         }
         Ok(message::list(&shown))
     }

@@ -5,7 +5,7 @@
 //! | `declare FLAGS ARGUMENTS` | declares a new durable queue of the check's type; later steps use it | |
 //! | `redeclare FLAGS ARGUMENTS` | declares the same queue again | |
 //! | `publish BODIES PROPERTIES` | publishes on a channel of its own, and waits for each confirm | `nacks c d` |
-//! | `fill COUNT` | publishes so many messages of 32 KiB, numbered from 0 on through the script | |
+//! | `fill COUNT` | publishes so many messages of 32 KiB, or of 1 KiB in a small run, numbered from 0 on through the script | |
 //! | `get FIELDS` | basic.get, to be acknowledged | a message, or `nothing` |
 //! | `drain FIELDS` | basic.get with no-ack until the queue is empty | messages |
 //! | `qos COUNT [global]`, `consume TAG [exclusive] [no-ack] ARGUMENTS`, `cancel TAG`, `recover` | that method | |

@@ -10,11 +10,16 @@ use super::crossed::expect_no_bindings;
 use super::{End, Outcome, Phase, Round};
 use crate::harm::Harm;
 use crate::shorthand::{self, short};
+use crate::verdict::IN_PART;
 use crate::{Check, Connection, Context, Failure, check, ensure_eq};
 use Crowd::{Bindings, Consumers};
 
 /// RabbitMQ's default channel-max.
 const MANY: u16 = 2047;
+/// How many consumers or channels a small run has.
+const FEW: u16 = 32;
+/// How many bindings a small run has. Each exchange needs one sample to unbind, and one to keep.
+const FEW_BINDINGS: u16 = 4 * SAMPLE as u16;
 /// How many messages try out the crowd, and how many keys are unbound.
 const SAMPLE: usize = 50;
 const PAUSE: Duration = Duration::from_millis(50);
@@ -28,9 +33,9 @@ enum Crowd {
 pub(in crate::checks) fn checks() -> Vec<Check> {
     let many = |name, kind, crowd, end| {
         check(name)
-            .large()
+            .heavy()
             .rabbitmq("Configurable Limits", "size disturbs nobody")
-            .sends("2,047, used and ended")
+            .sends("2,047, used and ended; if small, 32 consumers or channels, or 200 bindings")
             .expects("right counts and routing; a served bystander")
             .since(9)
             .harm(Harm::Valid)
@@ -55,7 +60,7 @@ async fn play(cx: &Context, kind: &str, crowd: Crowd, end: End) -> Outcome {
 
     let crowding = async {
         match crowd {
-            Consumers { channels } => consumers(&round, &mut owner, channels).await?,
+            Consumers { channels } => consumers(cx, &round, &mut owner, channels).await?,
             Bindings => bindings(cx, &round, &mut owner).await?,
         }
         round.end_after(0, owner, &mut watcher).await
@@ -77,19 +82,24 @@ async fn stand_by(cx: &Context, round: &Round) -> Outcome {
 }
 
 /// A quarter is cancelled, and a quarter goes with its channels. The rest must get the messages.
-async fn consumers(round: &Round, owner: &mut Connection, wanted: u16) -> Outcome {
+async fn consumers(cx: &Context, round: &Round, owner: &mut Connection, channels: u16) -> Outcome {
+    let count = cx.size().choose(FEW, MANY);
+    let wanted = channels.min(count);
     let channels = match owner.opened().map(|opened| opened.tune_ok.channel_max) {
-        Some(limit @ 1..) => wanted.min(limit),
+        Some(limit @ 1..) if limit < wanted => {
+            cx.observe(format!("{IN_PART}the broker's channel_max is {limit}"));
+            limit
+        }
         _ => wanted,
     };
     for channel in 2..=channels {
         owner.open_channel(channel).await?;
     }
-    let all = (0..MANY).map(|tag| (tag % channels + 1, tag.to_string()));
+    let all = (0..count).map(|tag| (tag % channels + 1, tag.to_string()));
     for (channel, tag) in all.clone() {
         owner.consume(channel, &round.queue, &tag, false).await?;
     }
-    until_consumers(round, owner, MANY.into()).await?;
+    until_consumers(round, owner, count.into()).await?;
 
     for (channel, tag) in all.clone().filter(|(channel, _)| channel % 4 == 3) {
         let cancel = shorthand::cancel(short(&tag));
@@ -130,7 +140,7 @@ async fn bindings(cx: &Context, round: &Round, owner: &mut Connection) -> Outcom
     let (queue, direct, topic) = (&round.queue, &round.exchange, &cx.exchange("topic"));
     owner.declare_exchange(1, topic, "topic").await?;
     round.consume(owner, 0).await?;
-    let keys = (0..MANY / 2).map(|key| key.to_string());
+    let keys = (0..cx.size().choose(FEW_BINDINGS, MANY) / 2).map(|key| key.to_string());
     for exchange in [direct, topic] {
         for key in keys.clone() {
             owner.bind_queue(1, queue, exchange, &key).await?;
