@@ -1,6 +1,7 @@
 //! The command line.
 
 mod advice;
+mod alarm;
 mod client;
 mod common;
 mod compare;
@@ -375,7 +376,10 @@ async fn check(
         &text::text(arguments, &plan, &target, &ran, left_out.len()),
     )?;
     written?;
-    Ok(status(&ran.report))
+    match ran.alarm {
+        Some(alarm) => Err(Complaint::unfit(alarm)),
+        None => Ok(status(&ran.report)),
+    }
 }
 
 fn target(url: &str) -> Result<Target, Complaint> {
@@ -430,6 +434,8 @@ struct Ran {
     /// The capabilities of the extensions that it has and does not announce.
     unannounced: Vec<&'static str>,
     queue_limits: Vec<String>,
+    /// What there is to say about an alarm that has stopped the run.
+    alarm: Option<String>,
 }
 
 async fn run(
@@ -469,6 +475,7 @@ async fn run(
             report,
             unannounced,
             queue_limits,
+            alarm: alarm::explain(std::slice::from_ref(target), options.timeout_factor).await,
         }
     };
     tokio::select! {

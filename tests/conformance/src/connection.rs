@@ -117,11 +117,6 @@ impl Connection {
         self.record.limit.borrow().is_some()
     }
 
-    /// The broker's reason, while it blocks a connection of this check.
-    pub(crate) fn alarm(&self) -> Option<String> {
-        self.record.alarm.borrow().clone()
-    }
-
     /// How many publishes of this channel wait for a confirm or a commit.
     pub(crate) fn open_publishes(&self, channel: u16) -> usize {
         self.record

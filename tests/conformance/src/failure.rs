@@ -18,6 +18,8 @@ pub const REFUSED: &str = "connection refused";
 /// What older results and profiles have as [found](Failure::found) of a check that could not be cleaned up after. Such
 /// a fault has a result of its own now.
 pub const NOT_CLEANED_UP: &str = "not cleaned up";
+/// What is [found](Failure::found) when an alarm keeps a check from going on.
+pub(crate) const ALARM: &str = "the broker has an alarm";
 /// What is expected where the broker did not survive.
 pub(crate) const GOES_ON: &str = "a broker that goes on";
 

@@ -47,7 +47,7 @@ impl Leftovers {
             return;
         }
         let patience: Duration = context.scaled(PATIENCE);
-        let Ok(Ok(mut connection)) = timeout(2 * patience, connect(context, patience)).await else {
+        let Ok(Ok(mut connection)) = timeout(2 * patience, connect(context)).await else {
             return;
         };
         for leftover in leftovers {
@@ -82,8 +82,8 @@ impl Leftovers {
 }
 
 /// A broker goes on counting a closed connection for a moment, and does not tell how long.
-async fn connect(context: &Context, patience: Duration) -> Result<Connection, Failure> {
-    let deadline: Instant = Instant::now() + patience;
+pub(crate) async fn connect(context: &Context) -> Result<Connection, Failure> {
+    let deadline: Instant = Instant::now() + context.scaled(PATIENCE);
     loop {
         match context.open_channel().await {
             Err(failure)

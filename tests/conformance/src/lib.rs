@@ -11,6 +11,7 @@
 //! `upgrade-check` plays fixed scenarios on two brokers, and `compare` random sequences.
 
 mod addresses;
+mod alarm;
 mod basics;
 mod catalog;
 pub mod check;

@@ -1,6 +1,7 @@
 //! Whether there is a broker to run checks against: one clear report instead of two hundred failures.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_codec::{MethodId, ProtocolHeader, Table, connection};
@@ -111,6 +112,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// # Errors
 /// There is no broker, or none that lets us. One that has an alarm is [`Unfit::Stuck`].
 pub async fn preflight(target: &Target, timeout_factor: f64) -> Result<Broker, Unfit> {
+    let target = &target.afresh();
     let context = context(target, timeout_factor, Chop::Nothing);
     let patience = PATIENCE.mul_f64(timeout_factor);
     let mut connection = connect(&context, patience).await?;
@@ -127,14 +129,14 @@ pub async fn preflight(target: &Target, timeout_factor: f64) -> Result<Broker, U
     // A broker that cannot do it, or cannot close in order, is what the checks are for.
     // Each step has its patience; a broker that never comes to the end of one has not more than all together.
     let served = timeout(4 * patience, serve(&context, &mut connection)).await;
-    if !matches!(served, Ok(Ok(())))
-        && let Some(reason) = connection.alarm()
-    {
+    if let Some(alarm) = target.alarm.description() {
+        let mut failure = format!("{alarm}, and blocks all publishers until that is cleared");
+        if let Some(queue) = target.alarm.queues().first() {
+            failure += &format!("; the exclusive queue {queue} stays until then");
+        }
         return Err(Unfit::Stuck {
             step: "a publish",
-            failure: format!(
-                "it has an alarm ({reason}), and blocks all publishers until that is cleared"
-            ),
+            failure,
         });
     }
     if let Ok(Err(failure)) = served
@@ -160,6 +162,7 @@ pub async fn preflight(target: &Target, timeout_factor: f64) -> Result<Broker, U
 
 /// Whether the broker is lost: it does not open a connection, or, if it `served` before, does not declare, route and give
 /// out a message any more; all of it within [`PATIENCE`]. What it refuses it still answers.
+/// One with an alarm is not lost; the target then knows of that.
 pub(crate) async fn lost(target: &Target, timeout_factor: f64, served: bool) -> Option<Lost> {
     let context = context(target, timeout_factor, Chop::Nothing);
     let patience = PATIENCE.mul_f64(timeout_factor);
@@ -206,7 +209,7 @@ pub(crate) async fn takes_pieces(target: &Target, timeout_factor: f64) -> bool {
 
 pub(crate) fn context(target: &Target, timeout_factor: f64, chop: Chop) -> Context {
     let prefix = format!("amqp-conformance.{:08x}", rand::random::<u32>());
-    let record = Rc::new(Record::new(Life::new()));
+    let record = Rc::new(Record::new(Life::new(), Arc::clone(&target.alarm)));
     Context::new(
         Rc::new(target.clone()),
         None,

@@ -1,8 +1,10 @@
 //! What a check leaves to the runner, however it ends: transcripts, endings, names to delete, open connections.
 
 use std::cell::{Cell, RefCell, RefMut};
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Instant;
 
 use amqp_codec::observer::{Breach, Side};
@@ -10,11 +12,12 @@ use amqp_codec::{Method, ShortStr, Table};
 use amqp_wire::frames;
 use bytes::Bytes;
 
+use crate::alarm::Alarm;
 use crate::basics::Usage;
 use crate::ending::{Ended, Ending};
 use crate::event::Event;
 use crate::extension::Trials;
-use crate::failure::{Failure, ensure};
+use crate::failure::{ALARM, Failure, ensure};
 use crate::limit;
 use crate::transcript::Transcript;
 use crate::watch::{Watch, broken};
@@ -43,8 +46,9 @@ pub(crate) struct Record {
     pub(crate) limit: RefCell<Option<String>>,
     /// The broker's text, if it has refused a message as too large.
     pub(crate) size_limit: RefCell<Option<String>>,
-    /// The broker's reason, while it blocks a connection.
-    pub(crate) alarm: RefCell<Option<String>>,
+    alarm: Arc<Alarm>,
+    /// The numbers of the connections that the broker has blocked unexpectedly.
+    blocked: RefCell<BTreeSet<usize>>,
     /// From the properties of the broker.
     pub(crate) capabilities: RefCell<Table<'static>>,
     endings: RefCell<Vec<Ended>>,
@@ -84,7 +88,7 @@ pub(crate) enum Leftover {
 }
 
 impl Record {
-    pub(crate) fn new(life: Rc<Life>) -> Self {
+    pub(crate) fn new(life: Rc<Life>, alarm: Arc<Alarm>) -> Self {
         Self {
             life,
             transcript: Transcript::new(),
@@ -95,7 +99,8 @@ impl Record {
             needs_bare_tcp: Cell::new(false),
             limit: RefCell::default(),
             size_limit: RefCell::default(),
-            alarm: RefCell::default(),
+            alarm,
+            blocked: RefCell::default(),
             capabilities: RefCell::default(),
             endings: RefCell::default(),
             observed: RefCell::default(),
@@ -121,10 +126,15 @@ impl Record {
         self.reached.get()
     }
 
-    /// These bytes are about to be sent. Fails if the broker is known not to survive them.
+    /// These bytes are about to be sent. Fails if the broker is known not to survive them, or if
+    /// they would wait for the end of an alarm.
     pub(crate) fn sent(&self, connection: usize, bytes: &Bytes) -> Result<(), Failure> {
+        ensure(!self.is_blocked(connection), "no alarm", ALARM)?;
         for frame in frames(bytes).0 {
             if let Some(method) = frame.method() {
+                let is_publish = matches!(method, Method::BasicPublish(_));
+                ensure(!(is_publish && self.alarm.is_raised()), "no alarm", ALARM)?;
+                self.alarm.sent(&method);
                 self.usage.sends(connection, frame.channel, &method)?;
             }
         }
@@ -141,7 +151,11 @@ impl Record {
             }
             let now = Instant::now();
             self.life.spoke.set(now);
-            match frame.method() {
+            let method = frame.method();
+            if let Some(method) = &method {
+                self.alarm.received(method);
+            }
+            match method {
                 Some(Method::QueueDeclareOk(_)) => self.life.served.set(now),
                 Some(Method::ConnectionStart(start)) => {
                     let announced: Option<Table<'_>> =
@@ -149,11 +163,8 @@ impl Record {
                     self.capabilities
                         .replace(announced.unwrap_or_default().into_owned());
                 }
-                Some(Method::ConnectionBlocked(blocked)) => {
-                    self.alarm.replace(Some(blocked.reason.to_string()));
-                }
-                Some(Method::ConnectionUnblocked(_)) => {
-                    self.alarm.take();
+                Some(Method::ConnectionBlocked(_)) if self.alarm.is_raised() => {
+                    self.blocked.borrow_mut().insert(connection);
                 }
                 Some(method) => {
                     if let Some(text) = limit::reached(&method) {
@@ -170,6 +181,11 @@ impl Record {
         if let Event::Reset(ErrorKind::QuotaExceeded) = event {
             self.flooded.set(true);
         }
+    }
+
+    /// Whether the broker reads no more from this connection, because of an unexpected alarm.
+    pub(crate) fn is_blocked(&self, connection: usize) -> bool {
+        self.blocked.borrow().contains(&connection)
     }
 
     /// A check takes a flood for the end of the stream, which may even be what it expects.

@@ -9,6 +9,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_e
 use url::{Host, Position, Url};
 
 use crate::addresses::Addresses;
+use crate::alarm::Alarm;
 use crate::connection::Login;
 use crate::stream::Stream;
 use crate::tls::{self, Tls, TlsError};
@@ -25,6 +26,8 @@ pub struct Target {
     /// The environment variable that was asked for the password, because the URL has none.
     password_variable: Option<&'static str>,
     pub(crate) vhost: ShortStr<'static>,
+    /// All clones share it.
+    pub(crate) alarm: Arc<Alarm>,
 }
 
 /// Why an address cannot be used.
@@ -159,6 +162,7 @@ impl Target {
             password,
             password_variable: variable.filter(|_| url.password().is_none()),
             vhost,
+            alarm: Arc::default(),
         })
     }
 
@@ -166,6 +170,14 @@ impl Target {
     /// connection. From then on it is that one, for all clones of this target.
     pub fn address(&self) -> SocketAddr {
         self.addresses.candidates()[0]
+    }
+
+    /// A clone that knows of no alarm, because a user of the library may use a target many times.
+    pub(crate) fn afresh(&self) -> Self {
+        Self {
+            alarm: Arc::default(),
+            ..self.clone()
+        }
     }
 
     pub(crate) fn has_tls(&self) -> bool {

@@ -161,8 +161,10 @@ impl Wire {
     }
 
     /// The next thing that `wanted` likes; heartbeats are left out, other frames wait for their turn.
+    /// On a blocked connection any frame will do, because the wanted one may never come.
     pub(crate) async fn next_where(&mut self, wanted: impl Fn(&OwnedFrame) -> bool) -> Event {
         let before = self.framed.aside().len();
+        let wanted = |frame: &_| wanted(frame) || self.record.is_blocked(self.number);
         let heard =
             |event: &_, unparsed: &_| self.record.received(self.number, &told(event, unparsed));
         let event = self.framed.next_where(self.patience, wanted, heard).await;

@@ -14,7 +14,7 @@ use clap::{Args, value_parser};
 use super::common::{interrupt, jobs};
 use super::pair::{Compared, Pair, start_in_memory};
 use super::progress::TICK;
-use super::{Complaint, say, target};
+use super::{Complaint, alarm, say, target};
 use crate::compare::features::{self, Features, QUEUE_TYPE, QueueTypes};
 use crate::compare::{Brokers, Budget, Case, Endpoint, Search};
 use crate::target::Target;
@@ -142,6 +142,9 @@ pub(super) async fn run(
         never = tick(&search) => match never {},
     };
     searched?;
+    if let Some(alarm) = alarm::explain(&targets, pair.timeout_factor).await {
+        search.findings.borrow_mut().obstacle = Some(alarm);
+    }
     for (endpoint, label) in brokers.live.iter().zip(report.labels()) {
         if let Some(warning) = endpoint.broker.warning() {
             say(out, &format!("{label}: {warning}"))?;

@@ -17,7 +17,7 @@ use super::common::{BrokerUrl, factor, interrupt, jobs};
 use super::files::ResultFiles;
 use super::progress::TICK;
 use super::under_way;
-use super::{Complaint, PASSWORD, broker_at, say, target};
+use super::{Complaint, PASSWORD, alarm, broker_at, say, target};
 use crate::control::Control;
 use crate::escape;
 use crate::fuzz::probe::choose_prefix;
@@ -228,6 +228,8 @@ pub(super) async fn run(
     let fuzzing = async {
         let status = fuzz(arguments, &turns, &fuzzer, &mut results, out).await;
         fuzzer.broker.sweep().await;
+        let alarm = alarm::explain(std::slice::from_ref(&target), arguments.timeout_factor).await;
+        let status = alarm.map_or(status, |alarm| Err(Complaint::unfit(alarm)));
         results.error = match &status {
             Err(complaint) => Some(complaint.text.clone()),
             Ok(_) => fuzzer

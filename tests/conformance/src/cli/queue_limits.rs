@@ -28,7 +28,7 @@ pub(super) async fn find(report: &mut Report, target: &Target, options: &Options
     let leftovers = Leftovers::default();
     let mut limits: Vec<String> = Vec::new();
     for demand in demands(report) {
-        if !options.interrupted.get() {
+        if !options.interrupted.get() && !target.alarm.is_raised() {
             let prefix: String = context.name("queue").to_string();
             let found = policy::limits(&context, &prefix, demand, &leftovers).await;
             excuse_backlogs(report, demand, &found);

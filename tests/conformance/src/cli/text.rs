@@ -21,6 +21,7 @@ pub(super) fn text(
         report,
         unannounced,
         queue_limits,
+        ..
     } = ran;
     let repeat = |result: &CheckResult| repeat(arguments, plan, target, result);
     let unexplained = report

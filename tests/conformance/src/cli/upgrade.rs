@@ -15,7 +15,7 @@ use super::common::{interrupt, jobs};
 use super::files::file;
 use super::pair::{Pair, start_in_memory};
 use super::progress::Progress;
-use super::{Complaint, say, target};
+use super::{Complaint, alarm, say, target};
 use crate::upgrade::{COMMON_QUEUES, Inventory, Run};
 use crate::{escape, fuzz, input};
 use report::Report;
@@ -79,6 +79,9 @@ pub(super) async fn run(
         join_all(brokers.iter().map(fuzz::Broker::keep_a_quorum_queue)).await;
         let changes = run.changes(&trials, |bad| progress.advance(bad)).await;
         join_all(brokers.iter().map(fuzz::Broker::sweep)).await;
+        if let Some(alarm) = alarm::explain(&targets, pair.timeout_factor).await {
+            run.obstacle.replace(Some(alarm));
+        }
         changes
     };
     let changes = tokio::select! {

@@ -12,6 +12,7 @@ use super::seen::{Event, Role, Seen};
 use super::sequence::{Message, Mode, Name, REPLY_QUEUE, method, short};
 use super::socket::Socket;
 use super::working::{Channel, Held, WORK};
+use crate::alarm::Alarm;
 use crate::fuzz::{Broker, probe};
 use crate::{escape, limit};
 
@@ -75,10 +76,17 @@ impl<'a> Client<'a> {
         self.channel.as_ref().is_none_or(Channel::is_idle)
     }
 
+    fn alarm(&self) -> &Alarm {
+        &self.endpoint.broker.target.alarm
+    }
+
     /// Here and below, `None` means that the channel or the connection has ended. `seen` says why.
     async fn socket(&mut self, seen: &mut Seen) -> Option<&mut Socket> {
         if let Some(lost) = self.endpoint.broker.loss() {
             self.stop_run(lost.to_string(), seen);
+            return None;
+        } else if let Some(alarm) = self.alarm().description() {
+            self.stop_run(alarm, seen);
             return None;
         } else if seen.has(Role::Outage) {
             // The sequence ends with this move, and each further request might wait in vain.
@@ -125,6 +133,7 @@ impl<'a> Client<'a> {
 
     pub(super) async fn send(&mut self, method: Method<'static>, seen: &mut Seen) -> Option<()> {
         self.open(seen).await?;
+        self.alarm().sent(&method);
         let channel = self.channel.as_mut()?;
         match &method {
             Method::BasicConsume(consume) => {
@@ -153,7 +162,7 @@ impl<'a> Client<'a> {
         self.open(seen)
             .await?
             .observe(Side::Client, message.publish.clone().into());
-        self.socket.as_mut()?.publish(WORK, message).await;
+        self.socket(seen).await?.publish(WORK, message).await;
         Some(())
     }
 
@@ -199,6 +208,7 @@ impl<'a> Client<'a> {
                 return None;
             };
 
+            self.alarm().received(&method);
             let number = frame.channel;
             match &method {
                 Method::ConnectionClose(_) | Method::ConnectionCloseOk(_) => {
@@ -211,9 +221,9 @@ impl<'a> Client<'a> {
                         return None;
                     }
                 }
-                Method::ConnectionBlocked(blocked) => {
-                    self.stop_run(format!("it has an alarm ({})", blocked.reason), seen);
+                Method::ConnectionBlocked(_) => {
                     self.forget_connection();
+                    self.stop_run(self.alarm().description()?, seen);
                 }
                 Method::BasicCancelOk(ok) if ok.consumer_tag == NOBODY => return Some(method),
                 Method::ChannelOpenOk(_) | Method::ChannelFlowOk(_) => return Some(method),

@@ -48,6 +48,8 @@ pub(crate) enum Outage {
     Lost(Lost),
     #[error("a limit of the broker stops the run ({0}); a lower --jobs needs less")]
     Limit(String),
+    #[error("the broker has an alarm")]
+    Alarm,
 }
 
 /// While a conversation holds this, the broker is not restarted. It tells how the last restart went.
@@ -107,15 +109,23 @@ impl<'a> Broker<'a> {
         let lease: Lease<'_> = self.state.read().await;
         match self.loss() {
             Some(lost) => Err(Outage::Lost(lost)),
+            None if self.target.alarm.is_raised() => Err(Outage::Alarm),
             None if self.restart.is_some() && self.is_lost().await => self.restart(lease).await,
             None => Ok(lease),
         }
     }
 
     /// Finds out whether the broker is lost for good. One that can be restarted never is.
+    ///
+    /// This also finds an alarm, of which a conversation is not told: its login lacks the capability.
     pub(crate) async fn check(&self) {
+        if self.restart.is_some() {
+            self.is_lost().await;
+            return;
+        }
+
         let _checking = self.checking.lock().await;
-        if self.restart.is_none() && self.loss().is_none() {
+        if self.loss().is_none() {
             let factor = BUSY_FACTOR * self.timeout_factor;
             self.loss
                 .set(preflight::lost(self.target, factor, self.has_served).await);

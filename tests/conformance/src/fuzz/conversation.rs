@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use amqp_codec::Method;
@@ -43,7 +44,7 @@ pub(super) async fn play(
         .violation(script.violation);
     let mut conversation = Conversation {
         workload,
-        sockets: Sockets::default(),
+        sockets: Sockets::new(Arc::clone(&broker.target.alarm)),
         actions: VecDeque::new(),
     };
     let lease: Result<Lease<'_>, Outage> = conversation.talk(broker, broker.scaled(patience)).await;
@@ -62,6 +63,9 @@ pub(super) async fn play(
     }
     drop(sockets);
     broker.clean_up(&leftovers(&workload)).await;
+    if broker.target.alarm.is_raised() {
+        return Err(Outage::Alarm);
+    }
     if let Err(failure) = workload.verdict()
         && let Some(text) = limit::reached_in(&failure.to_string())
     {
@@ -91,7 +95,7 @@ impl Conversation {
         let mut began = Instant::now();
         // After a restart, the workload connects once all its old connections have ended.
         let mut is_restarting: bool = false;
-        while began.elapsed() < broker.scaled(DEADLINE) {
+        while began.elapsed() < broker.scaled(DEADLINE) && !broker.target.alarm.is_raised() {
             self.act();
             match self.actions.pop_front() {
                 Some(Action::Connect(connection)) => match broker.connect().await {

@@ -3,46 +3,68 @@
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use amqp_codec::conversation::Workload;
+use amqp_codec::{Limits, OwnedFrame};
+use amqp_wire::frames;
 use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead as _, AsyncWrite as _, AsyncWriteExt as _, ReadBuf, copy, sink};
 
+use crate::alarm::Alarm;
 use crate::stream::Stream;
 
 struct Socket {
     stream: Stream,
     output: BytesMut,
+    /// The frame that the broker has begun to send.
+    input: BytesMut,
+    alarm: Arc<Alarm>,
     /// TLS may still have some of what was written.
     needs_flush: bool,
     /// It is dropped once its output is written.
     is_ending: bool,
 }
 
-#[derive(Default)]
-pub(super) struct Sockets(BTreeMap<usize, Socket>);
+pub(super) struct Sockets {
+    open: BTreeMap<usize, Socket>,
+    /// It is shown the methods of all sockets.
+    alarm: Arc<Alarm>,
+}
 
 impl Sockets {
+    pub(super) fn new(alarm: Arc<Alarm>) -> Self {
+        Self {
+            open: BTreeMap::new(),
+            alarm,
+        }
+    }
+
     pub(super) fn add(&mut self, connection: usize, stream: Stream) {
         let socket = Socket {
             stream,
             output: BytesMut::new(),
+            input: BytesMut::new(),
+            alarm: Arc::clone(&self.alarm),
             needs_flush: false,
             is_ending: false,
         };
-        self.0.insert(connection, socket);
+        self.open.insert(connection, socket);
     }
 
     pub(super) fn send(&mut self, connection: usize, bytes: &[u8]) {
-        if let Some(socket) = self.0.get_mut(&connection) {
+        if let Some(socket) = self.open.get_mut(&connection) {
             socket.output.extend_from_slice(bytes);
+            for method in frames(bytes).0.iter().filter_map(OwnedFrame::method) {
+                self.alarm.sent(&method);
+            }
         }
     }
 
     /// Without TLS, every second connection ends with a reset, which a broker sees as an error.
     pub(super) fn disconnect(&mut self, connection: usize) {
-        if let Some(socket) = self.0.get_mut(&connection) {
+        if let Some(socket) = self.open.get_mut(&connection) {
             socket.is_ending = true;
             if connection.is_multiple_of(2) {
                 socket.stream.reset_on_drop();
@@ -51,14 +73,14 @@ impl Sockets {
     }
 
     pub(super) fn has_output(&self) -> bool {
-        self.0.values().any(Socket::has_output)
+        self.open.values().any(Socket::has_output)
     }
 
     /// Waits until a socket has written or read something.
     pub(super) async fn transfer(&mut self, workload: &mut Workload) {
         poll_fn(|context| {
             let mut progress: Poll<()> = Poll::Pending;
-            self.0.retain(|connection, socket| {
+            self.open.retain(|connection, socket| {
                 if socket.write(context) || socket.read(context, *connection, workload) {
                     progress = Poll::Ready(());
                 }
@@ -71,7 +93,7 @@ impl Sockets {
 
     /// Ends each stream, and waits until the broker has done the same.
     pub(super) async fn shut_down(&mut self) {
-        for socket in self.0.values_mut() {
+        for socket in self.open.values_mut() {
             let _ = socket.stream.shutdown().await;
             let _ = copy(&mut socket.stream, &mut sink()).await;
         }
@@ -98,6 +120,22 @@ impl Socket {
         true
     }
 
+    fn show_to_alarm(&mut self, bytes: &[u8]) {
+        self.input.extend_from_slice(bytes);
+        loop {
+            match OwnedFrame::split_from(&mut self.input, &Limits::default()) {
+                Ok(Some(frame)) => {
+                    if let Some(method) = frame.method() {
+                        self.alarm.received(&method);
+                    }
+                }
+                Ok(None) => return,
+                // The conversation reports what is no frame.
+                Err(_) => return self.input.clear(),
+            }
+        }
+    }
+
     /// Returns whether it is done.
     fn flush(&mut self, context: &mut Context<'_>) -> bool {
         self.needs_flush = Pin::new(&mut self.stream).poll_flush(context).is_pending();
@@ -116,6 +154,7 @@ impl Socket {
         match Pin::new(&mut self.stream).poll_read(context, &mut input) {
             Poll::Pending => return false,
             Poll::Ready(Ok(())) if !input.filled().is_empty() => {
+                self.show_to_alarm(input.filled());
                 workload.handle_input(connection, input.filled())
             }
             Poll::Ready(_) => {

@@ -1,6 +1,7 @@
 //! One check, from its start to the last trace of it.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use amqp_codec::Table;
@@ -80,6 +81,9 @@ impl Run {
     pub(super) async fn case(self: Rc<Self>, case: Case, care: Care) -> Ran {
         self.wait_for_room(&case).await;
         self.begun.set(self.begun.get() + 1);
+        if case.check.hurts {
+            self.target.alarm.expect();
+        }
         let record = self.record(case.chop);
         let chop = if case.chop {
             self.chop.get()
@@ -160,8 +164,8 @@ impl Run {
         }
     }
 
-    fn record(&self, chop: bool) -> Rc<Record> {
-        let mut record = Record::new(Rc::clone(&self.life));
+    pub(super) fn record(&self, chop: bool) -> Rc<Record> {
+        let mut record = Record::new(Rc::clone(&self.life), Arc::clone(&self.target.alarm));
         record.usage = Usage::new(Rc::clone(self.defects(chop)));
         record.trials = Trials::new(Rc::clone(&self.unannounced));
         Rc::new(record)

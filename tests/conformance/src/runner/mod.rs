@@ -23,6 +23,7 @@ use crate::basics::{Defects, LAST};
 use crate::check::Check;
 use crate::control::Control;
 use crate::extension::Unannounced;
+use crate::failure::ALARM;
 use crate::incident::{Incident, Lost};
 use crate::preflight;
 use crate::profile::Profile;
@@ -114,6 +115,9 @@ pub struct Found {
 /// once, and those that met it run again alone. One that needs more than the limit allows has the
 /// verdict [`Verdict::NotRun`], with the broker's text as its [detail](CheckResult::detail).
 ///
+/// A connection.blocked that no check has asked for ends the run. Nothing more is published, and
+/// the checks that were under way or still to come have the verdict [`Verdict::NotRun`].
+///
 /// A heavy check runs small, unless it is [at its full size](Check::at_full_size) or the run may
 /// [hurt](Options::hurt). A small run makes no deviation stale. A heavy check that meets a limit is
 /// [`Verdict::Informational`]. What is [observed](CheckResult::observed) tells of both.
@@ -132,7 +136,7 @@ pub async fn run(
     options: &Options,
     done: impl FnMut(&CheckResult),
 ) -> Found {
-    run_and_learn(checks, target, profile, options, done)
+    run_and_learn(checks, &target.afresh(), profile, options, done)
         .await
         .0
 }
@@ -353,13 +357,14 @@ impl Run {
 
     /// Nothing more is begun.
     fn ends(&self) -> bool {
-        self.gone.get() || self.options.interrupted.get()
+        self.gone.get() || self.target.alarm.is_raised() || self.options.interrupted.get()
     }
 
     /// Why not.
     fn why(&self) -> &'static str {
         match self.gone.get() {
             true => BROKER_GONE,
+            false if self.target.alarm.is_raised() => ALARM,
             false => INTERRUPTED,
         }
     }

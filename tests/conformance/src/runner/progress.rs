@@ -4,6 +4,7 @@ use super::blame::Blame;
 use super::case::{Case, CaseKey, Ran};
 use super::schedule::Schedule;
 use super::{Found, Run};
+use crate::failure::ALARM;
 use crate::incident::Incident;
 use crate::profile::Profile;
 use crate::report::CheckResult;
@@ -35,6 +36,10 @@ impl<'a> Progress<'a> {
 
     /// Records the outcome of a case. Only the first record of each case counts.
     pub(super) fn record(&mut self, mut ran: Ran) {
+        // Not even a pass counts: the check may have taken the alarm for the error that it expects.
+        if self.run.target.alarm.is_raised() {
+            return self.record_not_run(ran.case, ALARM);
+        }
         if !self.schedule.mark_finished(&ran.case) {
             return;
         }

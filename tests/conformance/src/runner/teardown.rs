@@ -136,7 +136,7 @@ impl Run {
                 || defects.silent.borrow().contains(&action)
                 || defects.fatal.borrow().contains(&(action, false)))
         };
-        let record: Rc<Record> = Rc::new(Record::new(Rc::clone(&self.life)));
+        let record: Rc<Record> = self.record(false);
         let context: Context = self.context(&record, Chop::Nothing);
         defects.leftovers.sweep(&context, is_harmless).await;
         // They refer to the record, which would keep them open.

@@ -89,6 +89,8 @@ impl Application {
 
         application.close().await;
         broker.clean_up(&application.leftovers).await;
+        // A step can take connection.blocked for an answer, so an alarm voids any outcome.
+        let obstacle = broker.target.alarm.description().or(obstacle);
         let obstacle = obstacle.map(|obstacle| format!("{}: {obstacle}", broker.target));
         obstacle.map_or(Ok(application.outcome), Err)
     }
@@ -131,8 +133,6 @@ impl Application {
 
         if limit::is_named_in(&text) {
             return Some(format!("{text}; try a lower --jobs"));
-        } else if let Some(reason) = self.connection.as_ref().and_then(Connection::alarm) {
-            return Some(format!("it has an alarm ({reason})"));
         } else if failure.may_be_the_end() {
             broker.check().await;
         }

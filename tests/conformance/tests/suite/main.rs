@@ -1,5 +1,6 @@
 //! The suite against private RabbitMQ nodes, and the program against what is none.
 
+mod alarms;
 mod blame;
 mod brokers;
 mod causes;
