@@ -130,8 +130,8 @@ async fn passes_the_must_checks_of_its_features() {
 
     let mut musts = checks::all();
     musts.retain(|check| check.level == Level::Must && !check.hurts);
-    let musts = musts.into_iter().map(Rc::new).collect();
-    let found = runner::run(musts, &target, None, &Options::default(), |_| {}).await;
+    let musts = musts.into_iter().map(|check| Rc::new(check.at_full_size()));
+    let found = runner::run(musts.collect(), &target, None, &Options::default(), |_| {}).await;
     assert!(found.results.len() > 300);
     let surprises = found.results.iter().filter(|result| {
         let exception = EXCEPTIONS.iter().find(|(name, _)| *name == result.check);

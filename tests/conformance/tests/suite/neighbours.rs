@@ -231,9 +231,7 @@ async fn suite_and_fuzzer_keep_to_their_own_names_and_keep_the_password() {
     let url = format!("amqp://ours:{PASSWORD}@{address}");
     let mut neighbour = neighbour(broker.address()).await;
 
-    // These slow checks use only names of the kinds that `*/races` and `*/scale-bindings` use.
-    let slow = "*/scale-consumers */scale-channels */large-backlog-*";
-    let checks = format!("--url {url} --jobs 48 --exclude {slow}");
+    let checks = format!("--url {url} --jobs 48");
     let fuzz = format!("fuzz {url} --timeout-factor 6 --reduce-seconds 0");
     let valid = format!("{fuzz} --conversations 4");
     let invalid = format!("{fuzz} --choices= --conversations 25 --violations --keep-going");
