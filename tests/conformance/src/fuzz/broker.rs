@@ -117,7 +117,7 @@ impl<'a> Broker<'a> {
 
     /// Finds out whether the broker is lost for good. One that can be restarted never is.
     ///
-    /// This also finds an alarm, of which a conversation is not told: its login lacks the capability.
+    /// This also finds an alarm. A conversation is not told of one: its login lacks the capability.
     pub(crate) async fn check(&self) {
         if self.restart.is_some() {
             self.is_lost().await;
