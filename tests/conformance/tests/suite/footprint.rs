@@ -210,7 +210,6 @@ async fn keeps_to(row: &str, command: &str, sign: &str) {
     assert!(text.contains(sign), "{text}");
 
     let meter = meter.lock().expect("no panic");
-    println!("{row}: {:?}", meter.peak);
     for ((column, peak), most) in COLUMNS.iter().zip(meter.peak).zip(stated(row)) {
         assert!((1..=most).contains(&peak), "{peak} {column}, not {most}");
     }
