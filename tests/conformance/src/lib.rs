@@ -22,6 +22,8 @@ mod compare;
 pub mod connection;
 pub mod context;
 pub mod control;
+#[cfg(test)]
+mod digest;
 mod edition;
 pub mod ending;
 mod escape;

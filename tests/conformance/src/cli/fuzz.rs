@@ -1,6 +1,8 @@
 //! The command `fuzz`.
 
 mod features;
+#[cfg(test)]
+mod pinned;
 mod report;
 mod results;
 

@@ -10,6 +10,8 @@ mod exchanges;
 mod harm;
 mod messages;
 mod name_trials;
+#[cfg(test)]
+mod pinned;
 mod pool;
 mod queues;
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! Random choices that follow from a seed.
 
 use amqp_codec::{Table, Value};
-use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand_chacha::ChaCha12Rng;
+use rand_chacha::rand_core::{RngCore as _, SeedableRng as _};
 
 /// How often something happens, in percent.
 #[derive(Clone, Copy)]
@@ -17,15 +17,29 @@ pub(super) enum Chance {
     Always = 100,
 }
 
-pub(super) struct Dice(StdRng);
+/// A seed must give the same choices for good. ChaCha12 is a fixed algorithm, whereas the crate
+/// `rand` may change its `StdRng`, and the way in which it draws from a range.
+pub(super) struct Dice(ChaCha12Rng);
 
 impl Dice {
     pub(super) fn new(seed: u64) -> Self {
-        Self(StdRng::seed_from_u64(seed))
+        Self(ChaCha12Rng::seed_from_u64(seed))
     }
 
+    /// Canon's method: it scales a random fraction to the range, and draws more digits of that
+    /// fraction only if they could carry into the result.
     pub(super) fn below(&mut self, end: usize) -> usize {
-        self.0.random_range(0..end as u32) as usize
+        let end = end as u32;
+        let (whole, fraction) = self.scaled(end);
+        let carries =
+            fraction > end.wrapping_neg() && fraction.checked_add(self.scaled(end).0).is_none();
+        whole as usize + usize::from(carries)
+    }
+
+    /// The high and the low half of a random number times `factor`.
+    fn scaled(&mut self, factor: u32) -> (u32, u32) {
+        let product = u64::from(self.0.next_u32()) * u64::from(factor);
+        ((product >> 32) as u32, product as u32)
     }
 
     pub(super) fn roll(&mut self, chance: Chance) -> bool {
