@@ -7,6 +7,7 @@ mod common;
 mod compare;
 mod files;
 mod fuzz;
+mod generator;
 mod pair;
 mod progress;
 mod queue_limits;

@@ -1,6 +1,7 @@
 //! The command `compare`.
 
 mod left_out;
+mod repetition;
 mod report;
 
 use std::convert::Infallible;
@@ -12,6 +13,7 @@ use amqp_broker::{DeprecatedFeature, Version};
 use clap::{Args, value_parser};
 
 use super::common::{interrupt, jobs};
+use super::generator::Generator;
 use super::pair::{Compared, Pair, start_in_memory};
 use super::progress::TICK;
 use super::{Complaint, alarm, say, target};
@@ -39,6 +41,9 @@ pub(super) struct CompareArguments {
     /// The seed of the first sequence. The others count up from it [default: a random one]
     #[arg(long, value_name = "NUMBER")]
     seed: Option<u64>,
+    /// What makes the steps of a seed, by the release that brought it [default: 0.1.7]
+    #[arg(long, value_name = "RELEASE")]
+    generator: Option<Generator>,
     /// Plays only these steps of one sequence, as the line `repeat:` of a report has them.
     #[arg(long, value_name = "NUMBER,...", value_delimiter = ',')]
     #[arg(requires = "seed", conflicts_with_all = ["seconds", "sequences"])]
@@ -208,6 +213,7 @@ fn finish(
     let needs_delivery = findings.kinds.is_empty() && arguments.steps.is_none();
     let is_void = findings.moves == 0 || needs_delivery && findings.deliveries == 0;
     let one_sided = report.one_sided().join(",");
+    let void_steps = repetition::flaw(arguments, &findings);
     let complaint = match &findings.obstacle {
         Some(obstacle) => Some(Complaint::unfit(obstacle)),
         None if search.stop.get() => Some(Complaint::new(1, "the run was interrupted")),
@@ -219,10 +225,13 @@ fn finish(
             1,
             format!("the brokers have different features; --without {one_sided} accepts that"),
         )),
-        None => is_void.then(|| Complaint::new(1, "the run proves nothing: no message came")),
+        None => void_steps
+            .or(is_void.then(|| "no message came".to_owned()))
+            .map(|flaw| Complaint::new(1, format!("the run proves nothing: {flaw}"))),
     };
     report.error = complaint.as_ref().map(|complaint| complaint.text.clone());
     report.is_repetition = arguments.steps.is_some();
+    report.generator = arguments.generator;
     report.add(&arguments.pair, targets, findings);
     // A file that cannot be written does not cost the text.
     let written = arguments.pair.files.write(&report, || report.junit());

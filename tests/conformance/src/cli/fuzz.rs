@@ -17,6 +17,7 @@ use futures_util::{StreamExt as _, stream};
 
 use super::common::{BrokerUrl, factor, interrupt, jobs};
 use super::files::ResultFiles;
+use super::generator::Generator;
 use super::progress::TICK;
 use super::under_way;
 use super::{Complaint, PASSWORD, alarm, broker_at, say, target};
@@ -48,6 +49,9 @@ pub(super) struct FuzzArguments {
     /// The seed of the first conversation. The others count up from it.
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     seed: u64,
+    /// What makes the conversation of a seed or of --choices, by the release that brought it.
+    #[arg(long, value_name = "RELEASE", default_value_t)]
+    generator: Generator,
     /// Repeats a reduced conversation, as the report of a failure prints it. It runs once, unless
     /// --conversations or --seconds asks for more.
     #[arg(long, value_name = "HEX", conflicts_with_all = ["seed", "require", "without"])]

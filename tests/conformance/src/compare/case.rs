@@ -25,6 +25,19 @@ impl Case {
         self
     }
 
+    /// The first of its numbers that no step of its seed has.
+    pub(crate) fn missing_step(&self) -> Option<usize> {
+        let all = generate(self.seed, &Names::default()).steps;
+        let mut numbers = self.steps.iter().flatten().copied();
+        numbers.find(|&number| all.iter().all(|step| step.number != number))
+    }
+
+    /// The features that it allows, and its steps do not use.
+    pub(crate) fn unused_features(&self) -> Features {
+        let (_, used) = self.sequence(&Names::default());
+        &self.features - &used
+    }
+
     /// The sequence, and the features that it uses.
     pub(super) fn sequence(&self, names: &Names) -> (Sequence, Features) {
         let mut sequence = generate(self.seed, names);

@@ -45,6 +45,8 @@ pub(crate) struct Findings {
     pub(crate) by_timing: u64,
     /// Differences that wait to be examined, or whose examination could not finish.
     pub(crate) unexamined: u64,
+    /// One of the steps of `--steps` that has played nothing.
+    pub(crate) idle_step: Option<usize>,
     /// Why the run could not go on.
     pub(crate) obstacle: Option<String>,
     /// The cases that were under way when a broker was lost, with their moves in words.

@@ -49,6 +49,8 @@ pub(super) struct Outcome {
     /// A connection has failed, the time has run out, or the run has been stopped.
     pub(super) is_cut_short: bool,
     pub(super) obstacle: Option<String>,
+    /// A step that the case names and that has made no move, though no difference came before it.
+    pub(super) idle_step: Option<usize>,
     /// The case with the features that it uses, and its last moves in words, if it has made any.
     pub(super) played: Option<(Case, Vec<String>)>,
 }
@@ -97,6 +99,8 @@ struct Game<'a> {
     moves: Vec<String>,
     /// Those of the numbers whose steps have only been prepared.
     unfinished: Vec<usize>,
+    /// The numbers of the steps that have made a move, in any trial.
+    moved: BTreeSet<usize>,
     /// The symptoms so far, each with the subject of its trial.
     shown: BTreeSet<(Kind, Option<&'static str>)>,
     outcome: Outcome,
@@ -132,12 +136,17 @@ pub(super) async fn play(
         numbers: Vec::new(),
         moves: Vec::new(),
         unfinished: Vec::new(),
+        moved: BTreeSet::new(),
         shown: BTreeSet::new(),
         outcome: Outcome::default(),
     };
 
     let is_complete = timeout(time, game.steps(&sequence.steps, stop)).await == Ok(true);
     game.outcome.is_cut_short |= !is_complete;
+    if game.outcome.divergence().is_none() {
+        let mut named = case.steps.iter().flatten().copied();
+        game.outcome.idle_step = named.find(|number| !game.moved.contains(number));
+    }
     if !game.moves.is_empty() {
         let case = Case {
             features,
@@ -196,6 +205,7 @@ impl<'a> Game<'a> {
                 break;
             };
 
+            self.moved.insert(step.number);
             if self.numbers.last() != Some(&step.number) {
                 self.numbers.push(step.number);
                 self.unfinished.push(step.number);

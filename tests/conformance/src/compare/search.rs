@@ -155,6 +155,7 @@ impl<'a> Search<'a> {
             findings.sequences += 1;
             findings.moves += outcome.moves;
             findings.deliveries += outcome.deliveries;
+            findings.idle_step = findings.idle_step.or(outcome.idle_step);
             for difference in outcome.differences {
                 if !findings.absorb(&difference) {
                     findings.unexamined += 1;

@@ -184,7 +184,8 @@ async fn results_are_written_as_json_and_junit() {
     let field = |name: &str| json["failures"][0][name].as_str().expect("text");
     assert!(field("transcript").contains("channel.close"), "{json}");
     assert!(
-        field("repeat").contains("--violations=MissingQueue"),
+        field("repeat").contains("--violations=MissingQueue")
+            && field("repeat").contains(" --generator=0.1.7 "),
         "{json}"
     );
     assert!(

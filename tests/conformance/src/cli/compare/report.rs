@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use super::super::PASSWORD;
 use super::super::files::Cases;
+use super::super::generator::Generator;
 use super::super::pair::{Compared, Pair, WITH_PASSWORD};
 use super::super::under_way::{self, UnderWay};
 use super::left_out::LeftOut;
@@ -18,6 +19,8 @@ use crate::target::Target;
 /// A line of text is cut here. JSON has all of it.
 const WIDTH: usize = 700;
 const CELL_WIDTH: usize = 64;
+const MAY_BE_OLD: &str = "This command has no --generator, so it may be from 0.1.6, where its seed \
+    had other steps. If so, the difference may still be there: search for it again, without --steps.\n";
 
 /// What `--json` writes.
 #[derive(Debug, Default, Serialize)]
@@ -40,6 +43,9 @@ pub(super) struct Report {
     /// The user has asked for particular steps, and gets to see them whatever their section.
     #[serde(skip)]
     pub(super) is_repetition: bool,
+    /// The one that the user has named.
+    #[serde(skip)]
+    pub(super) generator: Option<Generator>,
     /// What each `repeat` begins with.
     #[serde(skip)]
     command: String,
@@ -95,7 +101,7 @@ impl Report {
         (self.sequences, self.steps, self.deliveries) =
             (findings.sequences, findings.moves, findings.deliveries);
         (self.by_timing, self.unexamined) = (findings.by_timing, findings.unexamined);
-        self.command = command(pair, targets);
+        self.command = command(pair, targets, self.generator.unwrap_or_default());
         for (case, moves) in findings.under_way {
             let repeat = format!("{} {}", self.command, options(pair, &case));
             self.under_way.push(UnderWay::new(case.seed, moves, repeat));
@@ -277,15 +283,22 @@ impl Report {
                 text += &format!("differences that {what}: {count}\n");
             }
         }
+
+        let has_found_nothing = self.differences.is_empty() && !self.has_accepted();
+        if self.is_repetition && self.generator.is_none() && has_found_nothing {
+            text += MAY_BE_OLD;
+        }
         text
+    }
+
+    fn has_accepted(&self) -> bool {
+        self.accepted.iter().any(|accepted| accepted.sequences > 0)
     }
 
     fn sum(&self) -> String {
         let found = match self.differences.len() {
             0 if self.error.is_some() => "the comparison is incomplete".to_owned(),
-            0 if self.accepted.iter().any(|accepted| accepted.sequences > 0) => {
-                "only accepted differences".to_owned()
-            }
+            0 if self.has_accepted() => "only accepted differences".to_owned(),
             0 if !self.one_sided().is_empty() => {
                 "no difference in the features that both have".to_owned()
             }
@@ -327,14 +340,15 @@ fn from_first_difference([one, other]: &[String; 2], width: usize) -> [String; 2
     [one, other].map(|text| cut(&text[start..], width))
 }
 
-/// The command, with the brokers of this run.
-fn command(pair: &Pair, targets: &[Target]) -> String {
+/// The command, with the brokers and the generator of this run.
+fn command(pair: &Pair, targets: &[Target], generator: Generator) -> String {
     let quote = |url: String| shlex::try_quote(&url).unwrap_or_default().into_owned();
     let urls = targets.iter().map(Target::url).map(quote);
     let mut words = vec![urls.collect::<Vec<String>>().join(" --with ")];
     if pair.with.is_none() {
         words.push(format!("--like={}", pair.like));
     }
+    words.push(format!("--generator={generator}"));
     format!("amqp-conformance compare {}", words.join(" "))
 }
 
