@@ -355,6 +355,8 @@ async fn check(
     let target: Target = target(&arguments.url)?;
     prepare_files(&arguments.common, &checks)?;
     let broker: String = broker_at(&target, arguments.common.timeout_factor).await?;
+    let profile = arguments.common.profile.as_deref();
+    say(out, &advice::opening(&broker, profile))?;
     let options = Options {
         jobs: arguments.common.jobs,
         timeout_factor: arguments.common.timeout_factor,

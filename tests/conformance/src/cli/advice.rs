@@ -1,4 +1,4 @@
-//! What the end of a report says about failures that may be no news, or no fault of the broker.
+//! What a report says about failures that may be no news, or no fault of the broker.
 
 use std::collections::BTreeMap;
 
@@ -81,15 +81,29 @@ fn checked_in_part(report: &Report) -> Vec<String> {
     counts.into_iter().map(line).collect()
 }
 
-/// For a run without a profile, that of the broker's version: `rabbitmq-4.3` for `RabbitMQ 4.3.6`.
+/// What a run without a profile says before its first check, if a profile fits the broker.
+pub(super) fn opening(broker: &str, profile: Option<&str>) -> String {
+    match (profile, profile_for(broker)) {
+        (None, Some(name)) => format!(
+            "This version of RabbitMQ is known to fail some checks. With --profile={name}, only other results fail the run.\n"
+        ),
+        _ => String::new(),
+    }
+}
+
+/// The built-in profile of the broker's version: `rabbitmq-4.3` for `RabbitMQ 4.3.6`.
+fn profile_for(broker: &str) -> Option<&'static str> {
+    let version = broker.to_ascii_lowercase().replace(' ', "-");
+    let mut names = SHIPPED.iter().map(|(name, _)| *name);
+    names.find(|name| version.starts_with(&format!("{name}.")))
+}
+
+/// For a run without a profile, that of the broker's version.
 fn built_in_profile(report: &Report) -> Option<(&'static str, Profile)> {
     if report.profile.is_some() {
         return None;
     }
-    let version: String = report.broker.to_ascii_lowercase().replace(' ', "-");
-    let (name, _) = SHIPPED
-        .iter()
-        .find(|(name, _)| version.starts_with(&format!("{name}.")))?;
+    let name = profile_for(&report.broker)?;
     Some((name, Profile::load(name, &checks::all()).ok()?))
 }
 

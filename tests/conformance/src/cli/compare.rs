@@ -18,7 +18,7 @@ use super::pair::{Compared, Pair, start_in_memory};
 use super::progress::TICK;
 use super::{Complaint, alarm, say, target};
 use crate::compare::features::{self, Features, QUEUE_TYPE, QueueTypes};
-use crate::compare::{Brokers, Budget, Case, Endpoint, Search};
+use crate::compare::{Brokers, Budget, Case, Endpoint, Search, known};
 use crate::target::Target;
 use left_out::LeftOut;
 use report::Report;
@@ -26,6 +26,8 @@ use report::Report;
 const SECONDS: u64 = 20;
 /// By default a slow machine plays so many all the same. Fewer would miss too much.
 const SEQUENCES_MIN: u64 = 72;
+const NONE_KNOWN: &str =
+    "--accept-known accepts nothing here: it needs RabbitMQ 4.3, and the broker in memory as 4.3\n";
 
 #[derive(Debug, Args)]
 pub(super) struct CompareArguments {
@@ -57,6 +59,9 @@ pub(super) struct CompareArguments {
     /// Fails the run if only one of the brokers refuses a feature. --without accepts such a feature.
     #[arg(long)]
     require_same_features: bool,
+    /// Accepts the known bugs of RabbitMQ 4.3, if that is compared with its imitation in memory.
+    #[arg(long)]
+    accept_known: bool,
     /// How many sequences run side by side. Each has up to five connections to each broker.
     #[arg(long, value_name = "NUMBER", default_value_t = 16, value_parser = jobs)]
     jobs: usize,
@@ -132,6 +137,7 @@ pub(super) async fn run(
     let mut brokers = Brokers {
         live: Vec::new(),
         memory: Endpoint::new(pair.broker(&in_memory, "compare").await).await,
+        have_known_bugs: have_known_bugs(pair, &compared),
     };
     for target in &targets {
         let broker = pair.broker(target, "compare").await;
@@ -141,6 +147,11 @@ pub(super) async fn run(
     let mut report = Report::new(compared, seed);
     say(out, &report.heading())?;
     let search = Search::new(&brokers, accepted, arguments.jobs, pair.timeout_factor);
+    match (arguments.accept_known, brokers.have_known_bugs) {
+        (true, true) => search.accept_known_bugs(),
+        (true, false) => say(out, NONE_KNOWN)?,
+        (false, _) => {}
+    }
     let searched = tokio::select! {
         searched = compare(arguments, &brokers, &search, &mut report, out) => searched,
         complaint = interrupt(&search.stop, &targets) => Err(complaint),
@@ -156,6 +167,12 @@ pub(super) async fn run(
         }
     }
     finish(arguments, &targets, &search, report, out)
+}
+
+/// On any other pair of brokers, the same difference is news.
+fn have_known_bugs(pair: &Pair, compared: &[Compared]) -> bool {
+    let series = format!("{}.", known::SERIES);
+    pair.with.is_none() && pair.like == Version::V4_3 && compared[0].name.starts_with(&series)
 }
 
 /// Beside two live brokers, the one in memory only shows what to wait for, so it is made as like

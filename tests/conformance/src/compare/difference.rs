@@ -26,11 +26,14 @@ pub(crate) struct Difference {
     /// The moves in words. The last one differs.
     pub(crate) moves: Vec<String>,
     pub(crate) answers: [String; 2],
+    /// The known bug of RabbitMQ that explains it.
+    pub(crate) known: Option<&'static str>,
 }
 
-/// Differences that may well have one cause. The most harmful come first.
+/// Differences that may well have one cause. The most harmful come first, and known bugs last.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Group {
+    known: Option<&'static str>,
     is_minor: bool,
     symptom: Kind,
     place: Option<QueueType>,
@@ -40,6 +43,7 @@ pub(super) struct Group {
 impl Difference {
     pub(super) fn group(&self) -> Group {
         Group {
+            known: self.known,
             is_minor: self.is_minor(),
             symptom: self.essence(),
             place: self.place,
@@ -79,9 +83,11 @@ impl Difference {
         kind.with([self.moment.as_str()])
     }
 
-    /// Whether the other one is an example of this one's kind. An edge value explains only itself.
+    /// Whether the other one is an example of this one's kind. An edge value explains only itself,
+    /// and so does a known bug.
     pub(super) fn stands_for(&self, other: &Self) -> bool {
-        self.essence().covers(&other.symptom)
+        self.known == other.known
+            && self.essence().covers(&other.symptom)
             && (self.edge.is_none() || self.edge == other.edge)
             && self.kind().covers(&other.narrowest_kind())
     }

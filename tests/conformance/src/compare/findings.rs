@@ -39,8 +39,12 @@ pub(crate) struct Findings {
     pub(crate) sequences: u64,
     pub(crate) moves: u64,
     pub(crate) deliveries: u64,
-    pub(crate) kinds: BTreeMap<Kind, Finding>,
+    /// A known bug has its own entry, so that it hides no other difference of its kind.
+    pub(crate) kinds: BTreeMap<(Kind, Option<&'static str>), Finding>,
     pub(crate) accepted: BTreeMap<Kind, Tally>,
+    /// Whether the known bugs of RabbitMQ are only counted, in `accepted_bugs`.
+    pub(super) accepts_bugs: bool,
+    pub(crate) accepted_bugs: BTreeMap<&'static str, Tally>,
     /// Differences that went away at a slower pace.
     pub(crate) by_timing: u64,
     /// Differences that wait to be examined, or whose examination could not finish.
@@ -96,10 +100,12 @@ impl Findings {
             accepted.filter_map(|(kind, tally)| kind.covers(&narrowest).then_some(tally));
         let known = self.kinds.values_mut();
         let known = known.filter(|finding| finding.example.stands_for(difference));
+        let bug = difference.known.filter(|_| self.accepts_bugs);
 
         let tally = accepted
             .chain(known.map(|finding| &mut finding.sequences))
-            .next();
+            .next()
+            .or_else(|| Some(self.accepted_bugs.entry(bug?).or_default()));
         tally
             .map(|tally| tally.seeds_of_this_round.insert(difference.case.seed))
             .is_some()
@@ -111,7 +117,8 @@ impl Findings {
             return;
         }
 
-        let (kind, mut sequences) = (example.kind(), Tally::default());
+        let key = (example.kind(), example.known);
+        let mut sequences = Tally::default();
         sequences.seeds_of_this_round.insert(example.case.seed);
         self.kinds.retain(|_, known| {
             let is_narrower = example.stands_for(&known.example);
@@ -126,13 +133,14 @@ impl Findings {
             is_reduced,
             sequences,
         };
-        self.kinds.insert(kind, finding);
+        self.kinds.insert(key, finding);
     }
 
     /// Forgets the seeds of the round, which will not come again.
     pub(super) fn end_round(&mut self) {
         let known = self.kinds.values_mut().map(|known| &mut known.sequences);
-        for tally in self.accepted.values_mut().chain(known) {
+        let bugs = self.accepted_bugs.values_mut();
+        for tally in self.accepted.values_mut().chain(bugs).chain(known) {
             tally.in_earlier_rounds = tally.count();
             tally.seeds_of_this_round.clear();
         }
@@ -163,6 +171,7 @@ mod tests {
             doubtful: Vec::new(),
             moves: Vec::new(),
             answers: Default::default(),
+            known: None,
         }
     }
 

@@ -3,7 +3,7 @@
 //! From the bottom: `generator` makes a `sequence`, and `features` thins it out to a `case`. A
 //! `player` plays that on one broker, with several of `client`. `play` keeps the players in step,
 //! and notes each `difference` in what they have `seen`. `search` does that for many seeds, shortens
-//! the cases by `cuts`, and sorts its `findings` by `kind`.
+//! the cases by `cuts`, and sorts its `findings` by `kind`. Some are `known` bugs of RabbitMQ.
 
 mod case;
 mod client;
@@ -14,6 +14,7 @@ pub(crate) mod features;
 mod findings;
 mod generator;
 mod kind;
+pub(crate) mod known;
 mod names;
 mod play;
 mod player;

@@ -17,6 +17,7 @@ use super::client::Endpoint;
 use super::difference::Difference;
 use super::features::Features;
 use super::kind::{Class, Kind};
+use super::known;
 use super::names::Names;
 use super::player::{Move, Player};
 use super::seen::{Role, Seen, Symptom};
@@ -75,6 +76,8 @@ pub(crate) struct Brokers<'a> {
     /// One or two. A single one is compared with `memory`.
     pub(crate) live: Vec<Endpoint<'a>>,
     pub(crate) memory: Endpoint<'a>,
+    /// Whether these are the [`known::SERIES`] of RabbitMQ and its imitation in memory.
+    pub(crate) have_known_bugs: bool,
 }
 
 impl Brokers<'_> {
@@ -94,6 +97,7 @@ struct Game<'a> {
     memory: Player<'a>,
     /// Whether the broker in memory is still in the state of the others.
     is_guided: bool,
+    has_known_bugs: bool,
     /// The numbers of the steps that were played, and their moves. Each trial begins them anew.
     numbers: Vec<usize>,
     moves: Vec<String>,
@@ -133,6 +137,7 @@ pub(super) async fn play(
         live: brokers.live.iter().map(player).collect(),
         memory: player(&brokers.memory),
         is_guided: true,
+        has_known_bugs: brokers.have_known_bugs,
         numbers: Vec::new(),
         moves: Vec::new(),
         unfinished: Vec::new(),
@@ -346,7 +351,7 @@ impl<'a> Game<'a> {
         };
 
         let subject = trial.map(|trial| trial.subject);
-        self.outcome.differences.push(Difference {
+        let mut difference = Difference {
             symptom: kind,
             place: place.filter(|_| matches!(class, Class::Messages | Class::Order)),
             edge,
@@ -357,7 +362,12 @@ impl<'a> Game<'a> {
             doubtful,
             moves: self.moves.clone(),
             answers: symptom.answers,
-        });
+            known: None,
+        };
+        if self.has_known_bugs {
+            difference.known = known::bug(&difference, self.views());
+        }
+        self.outcome.differences.push(difference);
     }
 }
 

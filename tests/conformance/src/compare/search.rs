@@ -111,6 +111,11 @@ impl<'a> Search<'a> {
         }
     }
 
+    /// Accepts each difference that a known bug of RabbitMQ explains.
+    pub(crate) fn accept_known_bugs(&self) {
+        self.findings.borrow_mut().accepts_bugs = true;
+    }
+
     /// After each round of sequences, it reduces for at most `reduce_seconds`.
     pub(crate) async fn run(
         &self,
@@ -354,7 +359,8 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// The difference of this case that has the same symptom.
+    /// The difference of this case that has the same symptom. A reduction must not turn a new
+    /// fault into a known bug.
     async fn shows(
         &self,
         case: Case,
@@ -367,6 +373,7 @@ impl<'a> Search<'a> {
             return Err(OutOfTime);
         }
         let outcome = self.attempt(&case, pace, examination.budget).await;
-        Ok(outcome.difference(&like.symptom).cloned())
+        let shown = outcome.difference(&like.symptom);
+        Ok(shown.filter(|shown| shown.known == like.known).cloned())
     }
 }

@@ -9,6 +9,7 @@ mod compare;
 mod documents;
 mod footprint;
 mod fuzz;
+mod known;
 mod lost;
 mod lost_midway;
 mod neighbours;

@@ -34,7 +34,7 @@ fn has_no_room_for_queues() -> Fault {
     })
 }
 
-fn calls_itself(product: &'static str, version: &'static str) -> Fault {
+pub(crate) fn calls_itself(product: &'static str, version: &'static str) -> Fault {
     rewrites(move |start: &mut connection::Start<'static>| {
         start.server_properties = table! { "product" => product, "version" => version };
     })
@@ -172,6 +172,8 @@ async fn known_failures_are_counted_and_their_profile_is_named() {
         "{said}"
     );
     assert!(!said.contains("--timeout-factor"), "{said}");
+    let first_line = said.lines().next().expect("a report");
+    assert!(first_line.contains("--profile=rabbitmq-4.0,"), "{said}");
 
     let command = shlex::split(lines[1]).expect("a command");
     let arguments: Vec<&str> = command.iter().skip(1).map(String::as_str).collect();
@@ -182,7 +184,9 @@ async fn known_failures_are_counted_and_their_profile_is_named() {
         "{said}"
     );
     assert!(
-        sum.ends_with(": 1 do not pass") && !said.contains("are known"),
+        sum.ends_with(": 1 do not pass")
+            && !said.contains("are known")
+            && !said.contains("is known to fail"),
         "{said}"
     );
 
@@ -190,7 +194,9 @@ async fn known_failures_are_counted_and_their_profile_is_named() {
         let other = start(product, version).await;
         let (_, said) = run(&other.url, checks).await;
         assert!(
-            said.contains("2 do not pass") && !said.contains("are known"),
+            said.contains("2 do not pass")
+                && !said.contains("are known")
+                && !said.contains("--profile"),
             "{said}"
         );
     }

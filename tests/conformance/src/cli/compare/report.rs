@@ -11,6 +11,7 @@ use super::super::pair::{Compared, Pair, WITH_PASSWORD};
 use super::super::under_way::{self, UnderWay};
 use super::left_out::LeftOut;
 use crate::compare::features::{QUEUE_TYPE, QueueTypes};
+use crate::compare::known::SERIES;
 use crate::compare::{Case, Findings};
 use crate::escape;
 use crate::report::text::cut;
@@ -32,9 +33,10 @@ pub(super) struct Report {
     steps: u64,
     deliveries: u64,
     pub(super) left_out: Vec<LeftOut>,
-    /// In the order of their sections, and within each the most harmful first.
+    /// In the order of their sections, and within each the most harmful first. Known bugs follow.
     pub(super) differences: Vec<Difference>,
     accepted: Vec<Accepted>,
+    accepted_known: Vec<AcceptedBug>,
     by_timing: u64,
     unexamined: u64,
     under_way: Vec<UnderWay>,
@@ -61,6 +63,8 @@ pub(super) struct Difference {
     answers: [String; 2],
     is_reduced: bool,
     section: Section,
+    /// The bug of RabbitMQ that explains it.
+    known: Option<&'static str>,
     repeat: String,
     /// The rest of `repeat`.
     #[serde(skip)]
@@ -88,6 +92,12 @@ struct Accepted {
     sequences: u64,
 }
 
+#[derive(Debug, Serialize)]
+struct AcceptedBug {
+    known: &'static str,
+    sequences: u64,
+}
+
 impl Report {
     pub(super) fn new(brokers: Vec<Compared>, seed: u64) -> Self {
         Self {
@@ -110,8 +120,12 @@ impl Report {
             let (kind, sequences) = (kind.to_string(), tally.count());
             self.accepted.push(Accepted { kind, sequences });
         }
+        for (known, tally) in findings.accepted_bugs {
+            let sequences = tally.count();
+            self.accepted_known.push(AcceptedBug { known, sequences });
+        }
 
-        for (kind, finding) in findings.kinds {
+        for ((kind, known), finding) in findings.kinds {
             let section = match finding.example.is_minor() {
                 true => Section::EdgeValueOrWording,
                 false if finding.is_reduced => Section::ValidInput,
@@ -126,13 +140,14 @@ impl Report {
                 options,
                 decisive_step: finding.example.decisive_move().to_owned(),
                 section,
+                known,
                 steps: finding.example.moves,
                 answers: finding.example.answers,
                 is_reduced: finding.is_reduced,
             });
         }
         self.differences
-            .sort_by_key(|difference| difference.section);
+            .sort_by_key(|difference| (difference.known.is_some(), difference.section));
     }
 
     /// The names of the brokers, told apart if they are the same.
@@ -183,6 +198,9 @@ impl Report {
         for (label, answer) in self.labels().iter().zip(&difference.answers) {
             lines.push(format!("      {label}: {answer}"));
         }
+        if let Some(bug) = difference.known {
+            lines.push(format!("  This is a known bug of {SERIES}: {bug}."));
+        }
         if !difference.is_reduced {
             lines.push("  Not fully reduced. This command reduces it further:".to_owned());
         }
@@ -217,9 +235,11 @@ impl Report {
         let (mut text, mut rows) = (String::new(), Vec::new());
         for difference in &self.differences {
             match difference.section {
-                Section::EdgeValueOrWording if !self.is_repetition => rows.push(difference),
-                Section::Unreduced if !self.is_repetition => {}
-                _ => text += &format!("\n{}", self.page(difference)),
+                _ if self.is_repetition => text += &format!("\n{}", self.page(difference)),
+                _ if difference.known.is_some() => {}
+                Section::ValidInput => text += &format!("\n{}", self.page(difference)),
+                Section::EdgeValueOrWording => rows.push(difference),
+                Section::Unreduced => {}
             }
         }
         text += &self.table(&rows);
@@ -241,21 +261,38 @@ impl Report {
 
     /// These lines can be copied into a file for --accept.
     fn names(&self) -> String {
-        let mut text = String::new();
-        for difference in &self.differences {
-            let (kind, sequences) = (&difference.kind, difference.sequences);
-            text += &format!("  {kind:<60} # in {sequences} of {}", self.sequences);
-            if !difference.is_reduced {
-                text += ", not fully reduced";
-            }
-            if difference.section == Section::Unreduced && !self.is_repetition {
-                let [one, other] = from_first_difference(&difference.answers, WIDTH / 5);
-                let repeat = escape::line(&difference.repeat);
-                text += &format!(": {one} | {other}\n    # repeat: {repeat}");
-            }
-            text += "\n";
+        let (others, known) = self.others_and_known();
+        let mut text = String::from_iter(others.iter().map(|difference| self.name(difference)));
+        if !known.is_empty() {
+            text += &format!("  # Known bugs of {SERIES}, which --accept-known accepts:\n");
+            text.extend(known.iter().map(|difference| self.name(difference)));
         }
         text
+    }
+
+    /// A difference that has neither a page nor a row gets its command here.
+    fn name(&self, difference: &Difference) -> String {
+        let (kind, sequences) = (&difference.kind, difference.sequences);
+        let mut text = format!("  {kind:<60} # in {sequences} of {}", self.sequences);
+        if !difference.is_reduced {
+            text += ", not fully reduced";
+        }
+
+        let explanation = match (difference.known, difference.section) {
+            _ if self.is_repetition => return text + "\n",
+            (Some(bug), _) => bug.to_owned(),
+            (None, Section::Unreduced) => {
+                from_first_difference(&difference.answers, WIDTH / 5).join(" | ")
+            }
+            (None, Section::ValidInput | Section::EdgeValueOrWording) => return text + "\n",
+        };
+        let repeat = escape::line(&difference.repeat);
+        format!("{text}: {explanation}\n    # repeat: {repeat}\n")
+    }
+
+    fn others_and_known(&self) -> (Vec<&Difference>, Vec<&Difference>) {
+        let differences = self.differences.iter();
+        differences.partition(|difference| difference.known.is_none())
     }
 
     fn remarks(&self) -> String {
@@ -265,6 +302,10 @@ impl Report {
                 0 => format!("accepted, but not seen: {kind}\n"),
                 _ => format!("accepted: {kind}, in {sequences} of {}\n", self.sequences),
             };
+        }
+        for AcceptedBug { known, sequences } in &self.accepted_known {
+            let all = self.sequences;
+            text += &format!("accepted as known, in {sequences} of {all}: {known}\n");
         }
         for LeftOut { feature, cause, .. } in &self.left_out {
             text += &format!("not compared, because {cause}: {feature}\n");
@@ -293,6 +334,7 @@ impl Report {
 
     fn has_accepted(&self) -> bool {
         self.accepted.iter().any(|accepted| accepted.sequences > 0)
+            || !self.accepted_known.is_empty()
     }
 
     fn sum(&self) -> String {
@@ -307,9 +349,16 @@ impl Report {
             kinds => format!("{kinds} kinds of differences"),
         };
 
+        let (others, known) = self.others_and_known();
+        let share = match (others.len(), known.len()) {
+            (_, 0) => String::new(),
+            (0, _) => format!(", only from known bugs of {SERIES}"),
+            (_, count) => format!(", {count} of them from known bugs of {SERIES}"),
+        };
+
         let plural = if self.sequences == 1 { "" } else { "s" };
         format!(
-            "{} sequence{plural} with {} steps and {} deliveries in {:.1} s: {found}",
+            "{} sequence{plural} with {} steps and {} deliveries in {:.1} s: {found}{share}",
             self.sequences, self.steps, self.deliveries, self.seconds
         )
     }
@@ -322,6 +371,9 @@ impl Report {
         }
         for Accepted { kind, sequences } in &self.accepted {
             cases.skipped(kind, &format!("accepted; sequences: {sequences}"));
+        }
+        for AcceptedBug { known, sequences } in &self.accepted_known {
+            cases.skipped(known, &format!("accepted as known; sequences: {sequences}"));
         }
         for left_out in &self.left_out {
             cases.skipped(left_out.feature, &left_out.reason);
