@@ -34,10 +34,7 @@ const BUGS: [Bug; 11] = [
     Bug {
         text: "a consumer with the tag of a cancelled one gets more than its prefetch",
         kinds: &["messages:prefetch+same-tag", "order:prefetch+same-tag"],
-        fits: |evidence| {
-            evidence.difference.place != Some(QueueType::Stream)
-                && (evidence.favours_reused_tag() || evidence.swaps_with_reused_tag())
-        },
+        fits: |evidence| evidence.favours_reused_tag() || evidence.swaps_with_reused_tag(),
     },
     Bug {
         text: "a headers exchange does not match equal timestamps",
@@ -169,13 +166,12 @@ impl Evidence<'_> {
         })
     }
 
-    /// A mandatory message must have come back, or else it is lost in another way.
+    /// The message must have come back, or else it is lost in another way.
     fn leaves_bound_timestamp_unrouted(&self) -> bool {
         let publish = self.last_move();
         let is_bound = number_after(" own-value=Timestamp(", publish)
             .is_some_and(|time| self.has_move(&format!(r#"{{"own-value"=Timestamp({time})}}"#)));
-        let is_returned = self.found().contains(" back with 312 ");
-        is_bound && (is_returned || !publish.contains(" mandatory "))
+        is_bound && self.found().contains(" back with 312 ")
     }
 
     /// A consumer with a reused tag gets more, and no message is missing or comes twice.
