@@ -23,8 +23,10 @@ pub(super) fn flaw(arguments: &CompareArguments, findings: &Findings) -> Option<
     }
 
     // The `--only` of a `repeat:` line has just the features that its steps use. With any other,
-    // the line is from a release in which these numbers meant other steps.
-    let may_be_old = arguments.generator.is_none() && arguments.only.is_some();
+    // the line is from a release in which these numbers meant other steps, or it was edited. An
+    // edited line that gets a message has compared something, so it only gets the warning.
+    let may_be_old =
+        arguments.generator.is_none() && arguments.only.is_some() && findings.deliveries == 0;
     let unused = match may_be_old {
         true => case.unused_features(),
         false => Features::new(),
