@@ -23,7 +23,7 @@ struct Bug {
 }
 
 /// docs/comparing-brokers.md has the shortest sequence of each.
-const BUGS: [Bug; 11] = [
+const BUGS: [Bug; 12] = [
     Bug {
         text: "a consumer is served with the priority of a cancelled one with its tag",
         kinds: &["order:quorum+same-tag+x-priority"],
@@ -72,6 +72,15 @@ const BUGS: [Bug; 11] = [
         fits: |evidence| {
             evidence.found().contains("no queue 'REPLY-ADDRESS'")
                 && evidence.expected().contains("queue.declare-ok")
+        },
+    },
+    Bug {
+        text: "a commit succeeds if a full quorum queue refuses a message that a classic one refuses too",
+        kinds: &["answer:quorum+transactions+tx.commit+x-overflow"],
+        fits: |evidence| {
+            evidence.found().ends_with(" gets tx.commit-ok")
+                && evidence.expected().ends_with("partial tx completion")
+                && evidence.has_refusing_quorum_queue()
         },
     },
     Bug {
@@ -148,6 +157,13 @@ impl Evidence<'_> {
         self.rabbitmq.has(Role::InternalError)
             && !self.rabbitmq.has(Role::Outage)
             && !self.model.has(Role::InternalError)
+    }
+
+    fn has_refusing_quorum_queue(&self) -> bool {
+        self.difference.moves.iter().any(|text| {
+            text.contains(r#""x-queue-type"="quorum""#)
+                && text.contains(r#""x-overflow"="reject-publish""#)
+        })
     }
 
     /// The watcher reads every stream, and no other queue.
