@@ -22,7 +22,7 @@ const BACKLOG: &str = "/large-backlog";
 const BACKLOG_MESSAGES: u64 = 1280;
 
 /// A sentence for each limit. Without a failure that a limit could explain, nothing is sent.
-/// A large backlog that does not fit its queue then counts as not checked in full.
+/// On RabbitMQ, a large backlog that does not fit its queue then counts as not checked in full.
 pub(super) async fn find(report: &mut Report, target: &Target, options: &Options) -> Vec<String> {
     let context: Context = preflight::context(target, options.timeout_factor, Chop::Nothing);
     let leftovers = Leftovers::default();
@@ -45,7 +45,11 @@ pub(super) async fn find(report: &mut Report, target: &Target, options: &Options
     limits
 }
 
+/// Only on RabbitMQ is such a limit known to be a policy. Another broker may be losing messages.
 fn excuse_backlogs(report: &mut Report, demand: Demand, limits: &[String]) {
+    if !report.broker.starts_with("RabbitMQ ") {
+        return;
+    }
     let length = limits.iter().find(|limit| policy::is_about_length(limit));
     let (Some(queue_type), Some(length)) = (demand.queue_type, length) else {
         return;

@@ -31,7 +31,11 @@ pub(crate) fn first_profile_of(
         .filter(|results| results.iter().all(|it| deviates(it)))
         .map(|results| deviation(&results));
     let profile = Profile::new(escape::line(&report.broker), deviations.collect());
-    toml::to_string(&profile.with_edition(edition))
+    let mut text = toml::to_string(&profile.with_edition(edition))?;
+    if report.results.iter().any(CheckResult::is_small) {
+        text += "\n# The heavy checks ran small, so the deviations that need --full-size are missing.\n";
+    }
+    Ok(text)
 }
 
 fn deviates(result: &CheckResult) -> bool {

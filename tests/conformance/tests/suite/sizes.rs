@@ -3,10 +3,11 @@
 use amqp_broker::Broker;
 use amqp_codec::{ReplyCode, basic, channel, connection, queue};
 use amqp_conformance::Verdict;
-use amqp_conformance::report::{CheckResult, Report};
+use amqp_conformance::report::{CheckResult, Report, first_profile};
 use amqp_tests::wrong::{Fault, answers, ends_at, misreads, nothing, rewrites, serve};
 
 use crate::program::program;
+use crate::setting::calls_itself;
 
 const CHANNELS: &str = "channel.open/many-side-by-side";
 const BACKLOG: &str = "queue.classic/large-backlog-deleted";
@@ -14,8 +15,18 @@ const SMALL: &str = "not checked in full: a heavy check runs small without --ful
 
 /// Runs one check. Returns the exit status, its result, and the output.
 async fn run(fault: Fault, options: &str) -> (i32, CheckResult, String) {
+    run_behind([fault], options).await
+}
+
+async fn run_behind(
+    faults: impl IntoIterator<Item = Fault>,
+    options: &str,
+) -> (i32, CheckResult, String) {
     let broker = Broker::start().await.expect("a free port");
-    let address = serve(broker.address(), fault).await;
+    let mut address = broker.address();
+    for fault in faults {
+        address = serve(address, fault).await;
+    }
     let json = tempfile::NamedTempFile::new().expect("a file");
     let path = json.path().display();
     let line = format!("--url amqp://{address} --strict --json {path} {options}");
@@ -81,15 +92,10 @@ async fn a_limit_is_no_fault_in_a_heavy_check() {
     };
     let small_messages =
         || answers(|_: basic::Qos| channel::Close::new(ReplyCode::PRECONDITION_FAILED, SIZE));
-    let short_queues = misreads(|declare: &mut queue::Declare<'static>| {
-        let inserted = declare.arguments.insert("x-max-length", 1200);
-        inserted.expect("the key is short");
-    });
 
     for (fault, check, limit) in [
         (few_consumers(), "queue.classic/scale-consumers", CONSUMERS),
         (small_messages(), CHANNELS, SIZE),
-        (short_queues, &format!("*{BACKLOG}"), "newest 1200 messages"),
     ] {
         let (status, result, text) = run(fault, &format!("--filter {check}")).await;
         let expected = (0, Verdict::Informational);
@@ -104,5 +110,40 @@ async fn a_limit_is_no_fault_in_a_heavy_check() {
     ] {
         let (status, result, text) = run(fault, &format!("--filter {check}")).await;
         assert_eq!((status, result.verdict), (1, verdict), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn a_short_queue_excuses_a_backlog_only_on_rabbitmq() {
+    for (product, expected) in [
+        ("RabbitMQ", (0, Verdict::Informational)),
+        ("Other", (1, Verdict::Failed)),
+    ] {
+        let short_queues = misreads(|declare: &mut queue::Declare<'static>| {
+            let inserted = declare.arguments.insert("x-max-length", 1200);
+            inserted.expect("the key is short");
+        });
+        let faults = [short_queues, calls_itself(product, "4.0.5")];
+        let (status, result, text) = run_behind(faults, &format!("--filter *{BACKLOG}")).await;
+        assert_eq!((status, result.verdict), expected, "{text}");
+        assert!(text.contains("newest 1200 messages"), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn a_profile_says_if_it_is_of_a_small_run() {
+    for (filter, is_small) in [(format!("*{CHANNELS}"), true), (CHANNELS.to_owned(), false)] {
+        let (_, result, _) = run(nothing(), &format!("--filter {filter}")).await;
+        let report = Report {
+            broker: "Other 1.0".to_owned(),
+            target: String::new(),
+            profile: None,
+            strict: false,
+            seconds: 0.0,
+            results: vec![result],
+            incidents: Vec::new(),
+        };
+        let profile = first_profile(&report).expect("it is TOML");
+        assert_eq!(profile.contains("--full-size"), is_small, "{profile}");
     }
 }
