@@ -492,7 +492,12 @@ async fn the_second_signal_ends_at_once() {
     );
     let output = end_of(child).await;
     assert_eq!(output.status.code(), Some(1));
-    assert!(output.stdout.is_empty());
+    // There is no report, only the opening line that names the profile.
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        text.lines().count() == 1 && text.contains("--profile="),
+        "{text}"
+    );
 }
 
 #[tokio::test]
