@@ -47,19 +47,26 @@ pub(super) async fn find(report: &mut Report, target: &Target, options: &Options
 
 /// Only on RabbitMQ is such a limit known to be a policy. Another broker may be losing messages.
 fn excuse_backlogs(report: &mut Report, demand: Demand, limits: &[String]) {
-    if !report.broker.starts_with("RabbitMQ ") {
+    if !is_rabbitmq(report) {
         return;
     }
-    let length = limits.iter().find(|limit| policy::is_about_length(limit));
-    let (Some(queue_type), Some(length)) = (demand.queue_type, length) else {
+    let Some(queue_type) = demand.queue_type else {
         return;
     };
+    let Some(length) = limits.iter().find(|limit| policy::is_about_length(limit)) else {
+        return;
+    };
+
     let backlog = format!("queue.{queue_type}{BACKLOG}");
     for result in &mut report.results {
         if result.check.starts_with(&backlog) && result.expected.is_some() {
             result.cut_short_by(length);
         }
     }
+}
+
+fn is_rabbitmq(report: &Report) -> bool {
+    report.broker.starts_with("RabbitMQ ")
 }
 
 /// One for each type of queue with such a failure.
@@ -96,7 +103,7 @@ fn demands(report: &Report) -> Vec<Demand> {
             demand.body_size = demand.body_size.max(size.backlog_body());
         }
         demand.queue_type = queue_type;
-        demand.needs_drop_head = report.broker.starts_with("RabbitMQ ");
+        demand.needs_drop_head = is_rabbitmq(report);
     }
     demands.into_values().collect()
 }

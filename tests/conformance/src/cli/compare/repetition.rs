@@ -6,7 +6,8 @@ use crate::compare::{Case, Findings};
 
 /// Why these steps cannot pass, even if the brokers agree.
 pub(super) fn flaw(arguments: &CompareArguments, findings: &Findings) -> Option<String> {
-    let (seed, steps) = (arguments.seed?, arguments.steps.as_ref()?);
+    let seed = arguments.seed?;
+    let steps = arguments.steps.as_ref()?;
     let wanted = features::all().filter(|feature| arguments.uses(feature, &[]));
     let case = Case {
         seed,

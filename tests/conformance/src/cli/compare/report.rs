@@ -272,7 +272,8 @@ impl Report {
 
     /// A difference that has neither a page nor a row gets its command here.
     fn name(&self, difference: &Difference) -> String {
-        let (kind, sequences) = (&difference.kind, difference.sequences);
+        let kind = &difference.kind;
+        let sequences = difference.sequences;
         let mut text = format!("  {kind:<60} # in {sequences} of {}", self.sequences);
         if !difference.is_reduced {
             text += ", not fully reduced";

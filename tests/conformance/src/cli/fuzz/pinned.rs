@@ -122,7 +122,8 @@ fn add_action(digest: &mut Digest, action: &Action) {
 
 /// The names that the broker makes end with 32 random digits.
 fn without_made_names(bytes: &[u8]) -> Vec<u8> {
-    let (mut kept, mut random) = (Vec::new(), 0);
+    let mut kept = Vec::new();
+    let mut random = 0;
     for &byte in bytes {
         if random > 0 {
             random -= 1;
