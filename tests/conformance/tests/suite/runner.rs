@@ -332,6 +332,18 @@ async fn endings() {
 /// Chopped, a message goes out in pieces; whole, in one.
 #[tokio::test]
 async fn chopped_messages_are_sent_in_pieces() {
+    // A reader that runs late gets several pieces at once, but never more reads than pieces.
+    for _ in 0..100 {
+        match reads_of_a_whole_and_a_chopped_message().await[..] {
+            [1, 3] => return,
+            [1, 1 | 2] => {}
+            ref reads => panic!("the server needed {reads:?} reads"),
+        }
+    }
+    panic!("the chopped message never came in three pieces");
+}
+
+async fn reads_of_a_whole_and_a_chopped_message() -> Vec<usize> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
         .await
         .expect("a free port");
@@ -370,7 +382,7 @@ async fn chopped_messages_are_sent_in_pieces() {
         results.iter().map(|it| it.chopped).collect::<Vec<_>>(),
         [false, true]
     );
-    assert_eq!(reads.await.expect("the server ends"), [1, 3]);
+    reads.await.expect("the server ends")
 }
 
 /// What comes on another channel than it should is told.
