@@ -16,7 +16,7 @@ use super::files::file;
 use super::pair::{Pair, start_in_memory};
 use super::progress::Progress;
 use super::{Complaint, alarm, say, target};
-use crate::upgrade::{COMMON_QUEUES, Inventory, Run};
+use crate::upgrade::{COMMON_QUEUES, Inventory, Plan, Run};
 use crate::{escape, fuzz, input};
 use report::Report;
 
@@ -72,12 +72,12 @@ pub(super) async fn run(
     say(out, &report.heading())?;
     let (began, mut run) = (Instant::now(), Run::default());
     (run.brokers, run.jobs) = (&brokers, arguments.jobs);
-    let trials = inventory.trials();
-    let mut progress = Progress::new(trials.len(), false);
+    let plan = Plan::new(&inventory);
+    let mut progress = Progress::new(plan.len(), false);
     progress.bad = "differ";
     let playing = async {
         join_all(brokers.iter().map(fuzz::Broker::keep_a_quorum_queue)).await;
-        let changes = run.changes(&trials, |bad| progress.advance(bad)).await;
+        let changes = run.changes(&plan, |bad| progress.advance(bad)).await;
         join_all(brokers.iter().map(fuzz::Broker::sweep)).await;
         if let Some(alarm) = alarm::explain(&targets, pair.timeout_factor).await {
             run.obstacle.replace(Some(alarm));

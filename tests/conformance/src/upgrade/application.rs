@@ -8,14 +8,12 @@ mod publishing;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use amqp_codec::{Method, MethodId, ShortStr, Table, basic, queue, table};
-use futures_util::FutureExt as _;
-use tokio::time::{Instant, sleep, timeout};
+use amqp_codec::{MethodId, ShortStr, basic};
+use tokio::time::{sleep, timeout};
 
-use super::inventory::Trial;
-use super::shape::{DEAD_LETTERS, DELIVERY_LIMIT, Setting, Shape, parse};
-use super::step::{Fact, Form, Outcome, REPLY_TO, SHORT_TTL, Step, WAIT, Way};
-use crate::compare::describe::{self, Details};
+use super::outcome::{Fact, Outcome};
+use super::shape::Shape;
+use super::step::{Step, WAIT};
 use crate::connection::Connection;
 use crate::event::{Content, SILENCE};
 use crate::failure::{Failure, TIMEOUT};
@@ -23,20 +21,22 @@ use crate::fuzz::Broker;
 use crate::limit;
 use crate::record::Leftover;
 use crate::shorthand::{method, short};
+use channel::Mode;
+use consuming::Retry;
 
 type Name = ShortStr<'static>;
 type Message = Content<basic::Deliver<'static>>;
 /// Most steps tell in words what the application has seen.
-type Result<T = String, E = Failure> = std::result::Result<T, E>;
-/// An error is an obstacle to the whole run.
-type Played = Result<Outcome, String>;
+type Seen = Result<String, Failure>;
 
 const CHANNEL: u16 = 1;
+const REPLY_TO: Name = ShortStr::from_static("amq.rabbitmq.reply-to");
+const FIRST_CONSUMER: Name = ShortStr::from_static("A");
 /// A broker that drips could take its time with each answer.
 const DEADLINE: Duration = Duration::from_secs(120);
 /// What a failure expects, if a message has not come.
 const A_MESSAGE: &str = "a message";
-/// No scenario publishes so many.
+/// No scenario puts so many into its queue.
 const MESSAGES_MAX: u16 = 50;
 
 #[derive(Default)]
@@ -51,7 +51,7 @@ pub(super) struct Application {
     exchange: Name,
     leftovers: Vec<Leftover>,
     last_sent: Option<MethodId>,
-    is_transactional: bool,
+    mode: Mode,
     consumers: u8,
     published: usize,
     /// How many of the publishes were neither nacked nor returned.
@@ -65,17 +65,22 @@ pub(super) struct Application {
 }
 
 impl Application {
-    /// Takes the steps on private queues, and deletes those.
-    pub(super) async fn play(broker: &Broker<'_>, trial: &Trial<'_>, quiet: Duration) -> Played {
+    /// Takes the steps on private queues, and deletes those. An error stops the whole run.
+    pub(super) async fn play(
+        broker: &Broker<'_>,
+        shape: &Shape,
+        steps: &[Step],
+        quiet: Duration,
+    ) -> Result<Outcome, String> {
         let mut application = Self {
-            shape: trial.shape.clone(),
+            shape: shape.clone(),
             prefix: broker.new_prefix() + ".",
             quiet: broker.scaled(quiet),
             ..Self::default()
         };
         let taking = async {
             application.connect(broker, None).await?;
-            for step in trial.steps {
+            for step in steps {
                 let fact = application.take(broker, *step).await?;
                 application.outcome.facts.push(fact);
             }
@@ -95,27 +100,39 @@ impl Application {
         obstacle.map_or(Ok(application.outcome), Err)
     }
 
-    async fn take(&mut self, broker: &Broker<'_>, step: Step) -> Result<Fact> {
+    async fn take(&mut self, broker: &Broker<'_>, step: Step) -> Result<Fact, Failure> {
         let seen = match step {
             Step::Inspect => return Ok(Fact::Inspected(self.inspect())),
-            Step::Call(method) => self.call(method(self.queue.clone())).await,
             Step::Declare(settings) => self.declare(settings).await,
+            Step::DeclareWithShortTtl => self.declare_with_short_ttl().await,
             Step::Bind(kind, key) => self.route(kind, key).await,
-            Step::Reconnect(frame_max) => self.connect(broker, Some(frame_max)).await,
-            Step::Begin => self.reopen(method!(tx::Select {})).await,
+            Step::CheckExchange(name) => self.check_exchange(name).await,
+            Step::Reconnect { frame_max } => self.connect(broker, Some(frame_max)).await,
+            Step::Begin => self.reopen(Mode::Transactions).await,
+            Step::Commit => self.call(method!(tx::Commit {})).await,
+            Step::Rollback => self.call(method!(tx::Rollback {})).await,
+            Step::Prefetch(count) => self.prefetch(count).await,
+            Step::GlobalPrefetch(count) => self.global_prefetch(count).await,
             Step::Publish(count, form) => self.publish_all(count, form).await,
-            Step::Consume(arguments) => self.consume(arguments).await,
+            Step::Consume(consumer) => self.consume(consumer).await,
+            Step::ConsumeReplies => self.consume_replies().await,
+            Step::Cancel => self.cancel().await,
             Step::Receive => self.receive().await,
             Step::Get => self.get().await,
             Step::Work(count) => self.work(count).await,
             Step::Collect => self.collect().await,
             Step::Settle(way) => self.settle(way).await,
             Step::KeepFailing(way) => self.keep_failing(way).await,
-            Step::Retry(way) => self.retry(way).await,
+            Step::RetryByRejecting => self.retry(Retry::ByRejecting).await,
+            Step::RetryByCopying => self.retry(Retry::ByCopying).await,
             Step::ReadDeadLetters => self.dead_letters().await,
+            Step::Purge => self.purge().await,
             Step::Delete => self.delete().await,
             Step::AwaitDeletion => self.await_deletion().await,
-            Step::Wait => sleep(WAIT).map(|()| Ok(String::new())).await,
+            Step::Wait => {
+                sleep(WAIT).await;
+                Ok(String::new())
+            }
         };
         seen.map(Fact::Seen)
     }
@@ -125,7 +142,10 @@ impl Application {
         let method = self.last_sent.unwrap_or(MethodId::CONNECTION_OPEN);
         let fact = match (&*failure.expected, &*failure.found) {
             (A_MESSAGE, SILENCE) => Fact::Missing,
-            (_, answer) => Fact::Refused(format!("{method} gets {answer}")),
+            (_, answer) => Fact::Refused {
+                method,
+                answer: answer.to_owned(),
+            },
         };
         self.outcome.facts.push(fact);
         let text = reply_text(&failure).replace(&self.prefix, "");

@@ -1,14 +1,14 @@
-//! Folds the differences of all scenarios into one change for each cause.
+//! Folds the differences of all trials into one change for each cause.
 
 use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use super::inventory::Trial;
-use super::step::{Fact, Outcome};
-use crate::compare::Class::{Answer, InternalError, Messages, ReplyCode};
-use crate::compare::Kind;
+use super::difference::{Difference, Effect};
+use super::scenario::Title;
+use crate::compare::{Class, Kind};
 
+/// An entry of the report.
 #[derive(Debug, Serialize)]
 pub(crate) struct Change {
     pub(crate) kind: Kind,
@@ -26,95 +26,107 @@ pub(crate) struct Case {
     pub(crate) queues: BTreeSet<String>,
 }
 
-/// What one scenario shows on one shape, up to the step after which the brokers' states differ.
-pub(super) fn find(trial: &Trial<'_>, [old, new]: &[Outcome; 2]) -> Vec<Change> {
-    let (Trial { topic, when, .. }, cause) = (trial, trial.topic.name);
-    let mut found = Vec::new();
-    let mut add = |class, cause: &str, title, [before, now]: [String; 2]| {
-        let cases = vec![Case {
-            when: vec![when.clone()],
-            before,
-            now,
-            queues: trial.queues.iter().cloned().collect(),
-        }];
-        let kind = Kind::new(class).with([cause]);
-        found.push(Change { kind, title, cases });
-    };
-
-    for (before, now) in old.facts.iter().zip(&new.facts) {
-        let texts = [old.describe(before), new.describe(now)];
-        let (class, cause, title) = match (before, now) {
-            _ if before == now => continue,
-            (Fact::Inspected(before), Fact::Inspected(now)) => {
-                let keys = BTreeSet::from_iter(before.keys().chain(now.keys()));
-                for key @ (class, name) in keys {
-                    let show = |value| format!("{name} = {value}");
-                    let texts =
-                        [before, now].map(|all| all.get(key).map_or(format!("no {name}"), show));
-                    // x-first-death-queue and the like are made from x-death.
-                    let name = name.find("-death").map_or(&**name, |_| "x-death");
-                    if texts[0] != texts[1] {
-                        add(*class, name, format!("Deliveries differ in {name}"), texts);
-                    }
-                }
-                continue;
-            }
-            (_, Fact::Missing) => (Messages, "missing", "A message no longer arrives"),
-            (Fact::Refused(_), Fact::Refused(_)) => {
-                (ReplyCode, cause, "{when} is refused differently")
-            }
-            (_, Fact::Refused(_)) => (Answer, cause, "{when} is now refused"),
-            (Fact::Refused(_) | Fact::Missing, _) => (ReplyCode, cause, "{when} now works"),
-            _ => (topic.class, cause, topic.title),
-        };
-        let title = title.replace("{when}", when).replace("{now}", &texts[1]);
-        add(class, cause, title, texts);
-        break;
-    }
-    found
+/// The worst come first. The order within each is that of the trials.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Severity {
+    Loss,
+    Refusal,
+    Other(Class),
 }
 
-/// The changes come in the order of the table, each with one case. Losses and refusals go first.
-pub(super) fn fold(mut found: Vec<Change>) -> Vec<Change> {
-    found.sort_by_key(|change| match change.kind.class {
-        Answer => InternalError,
-        class => class,
-    });
+impl Severity {
+    fn of(kind: &Kind) -> Self {
+        match kind.class {
+            Class::Messages => Self::Loss,
+            Class::Answer => Self::Refusal,
+            class => Self::Other(class),
+        }
+    }
+}
 
-    let mut changes = Vec::<Change>::new();
-    for mut change in found {
-        // One cause, such as refused transactions, can have the same effect under many topics.
-        let Case { before, now, .. } = &change.cases[0];
-        let is_refusal = change.kind.class == Answer;
-        let is_alike = |case: &Case| case.now == *now && (is_refusal || case.before == *before);
-        let shares_cause = |known: &&mut Change| {
-            known.kind.words == change.kind.words || known.cases.iter().any(is_alike)
+/// The differences that have one cause. The first, which is the worst, names it.
+struct Cause<'a> {
+    differences: Vec<Difference<'a>>,
+}
+
+/// The differences come in the order of the trials.
+pub(super) fn fold(mut differences: Vec<Difference<'_>>) -> Vec<Change> {
+    differences.sort_by_key(|difference| Severity::of(&difference.kind));
+
+    let mut causes = Vec::<Cause<'_>>::new();
+    for difference in differences {
+        match causes.iter_mut().find(|cause| cause.explains(&difference)) {
+            Some(cause) => cause.differences.push(difference),
+            None => causes.push(Cause {
+                differences: vec![difference],
+            }),
+        }
+    }
+    causes.into_iter().map(Cause::into_change).collect()
+}
+
+impl Cause<'_> {
+    fn first(&self) -> &Difference<'_> {
+        &self.differences[0]
+    }
+
+    /// One cause, such as refused transactions, can have the same effect under many topics.
+    fn explains(&self, other: &Difference<'_>) -> bool {
+        let is_refusal = other.kind.class == Class::Answer;
+        let is_alike = |known: &Difference<'_>| {
+            known.now == other.now && (is_refusal || known.before == other.before)
         };
-        match changes.iter_mut().find(shares_cause) {
-            Some(known) => known.cases.append(&mut change.cases),
-            None => changes.push(change),
+        self.first().kind.words == other.kind.words || self.differences.iter().any(is_alike)
+    }
+
+    fn title(&self) -> String {
+        let Difference { when, now, .. } = self.first();
+        match &self.first().effect {
+            Effect::NowRefused => format!("{when} is now refused"),
+            Effect::RefusedDifferently => format!("{when} is refused differently"),
+            Effect::NowWorks => format!("{when} now works"),
+            Effect::MessageMissing => "A message no longer arrives".to_owned(),
+            Effect::OtherDetail(name) => format!("Deliveries differ in {name}"),
+            Effect::OtherResult(Title::None) => String::new(),
+            Effect::OtherResult(Title::Fixed(title)) => (*title).to_owned(),
+            Effect::OtherResult(Title::BeforeResult(words)) => format!("{words} {now}"),
         }
     }
 
-    for change in &mut changes {
-        merge(&mut change.cases, |case| &case.when);
-        merge(&mut change.cases, |case| &case.queues);
+    fn into_change(self) -> Change {
+        let kind = self.first().kind.clone();
+        let title = self.title();
+
+        let cases = self.differences.into_iter().map(|difference| Case {
+            when: vec![difference.when],
+            before: difference.before,
+            now: difference.now,
+            queues: difference.queues.iter().cloned().collect(),
+        });
+        let cases = merge(cases, |one, other| one.when == other.when);
+        let cases = merge(cases, |one, other| one.queues == other.queues);
+        Change { kind, title, cases }
     }
-    changes
 }
 
-/// Makes one case of those that have the same results, and one more part in common.
-fn merge<T: Eq>(cases: &mut Vec<Case>, part: fn(&Case) -> &T) {
-    for mut case in std::mem::take(cases) {
-        let key = (&case.before, &case.now, part(&case));
-        let is_same = |known: &&mut Case| (&known.before, &known.now, part(known)) == key;
-        match cases.iter_mut().find(is_same) {
+/// Makes one case of those that have the same results, and belong together.
+fn merge(
+    cases: impl IntoIterator<Item = Case>,
+    belong_together: fn(&Case, &Case) -> bool,
+) -> Vec<Case> {
+    let mut merged = Vec::<Case>::new();
+    for mut case in cases {
+        let is_same = |known: &&mut Case| {
+            known.before == case.before && known.now == case.now && belong_together(known, &case)
+        };
+        match merged.iter_mut().find(is_same) {
             Some(known) => {
                 known.queues.append(&mut case.queues);
                 known.when.append(&mut case.when);
                 known.when.dedup();
             }
-            None => cases.push(case),
+            None => merged.push(case),
         }
     }
+    merged
 }

@@ -1,12 +1,11 @@
-//! The queues of an export, sorted by shape, and what is to be tried on them.
+//! The queues of an export, sorted by shape.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use amqp_broker::Export;
+use amqp_broker::{Export, ExportedQueue};
 
-use super::scenarios::{ONCE, TOPICS, Topic};
-use super::shape::{DEAD_LETTERS, Shape};
-use super::step::{Form, Step};
+use super::argument::{Argument, Value};
+use super::shape::{Flag, QueueType, Shape, TYPE};
 
 /// Stands in for an operator's export. Each queue is named for its shape.
 pub(crate) const COMMON_QUEUES: &str = include_str!("common-queues.json");
@@ -29,7 +28,7 @@ impl From<Export> for Inventory {
                 _ => format!("{} in {}", queue.declaration.queue, queue.virtual_host),
             };
             let leave_out = |what| _ = left_out.entry(what).or_default().insert(name.clone());
-            if let Some(shape) = Shape::of(queue, leave_out) {
+            if let Some(shape) = shape_of(queue, leave_out) {
                 shapes.entry(shape).or_default().push(name);
             }
         }
@@ -41,49 +40,49 @@ impl From<Export> for Inventory {
     }
 }
 
-/// A scenario on a shape.
-#[derive(Clone)]
-pub(crate) struct Trial<'a> {
-    pub(super) topic: Topic,
-    pub(super) when: String,
-    pub(super) steps: &'static [Step],
-    pub(super) shape: Shape,
-    pub(super) queues: &'a [String],
-}
-
-impl Trial<'_> {
-    /// Whether it publishes a message of a mebibyte or more.
-    pub(super) fn is_large(&self) -> bool {
-        let is_large =
-            |step: &Step| matches!(step, Step::Publish(_, Form::Bytes(size)) if *size >= 1 << 20);
-        self.steps.iter().any(is_large)
+/// Tells in words what the shape leaves out of the queue. A plugin's queue has no shape.
+fn shape_of(queue: &ExportedQueue, mut leave_out: impl FnMut(String)) -> Option<Shape> {
+    let Some(queue_type) = QueueType::named(&queue.queue_type) else {
+        leave_out(format!("the queue type {}", queue.queue_type));
+        return None;
+    };
+    let mut shape = Shape {
+        queue_type: Some(queue_type),
+        ..Shape::default()
+    };
+    if !queue.declaration.durable {
+        shape.flags.insert(Flag::Transient);
     }
-}
+    if queue.declaration.auto_delete {
+        shape.flags.insert(Flag::AutoDelete);
+    }
 
-impl Inventory {
-    /// In the order of the table. The declarations come first.
-    pub(crate) fn trials(&self) -> Vec<Trial<'_>> {
-        // A report then shows a dropped message before a dead-lettered one.
-        let mut shapes = Vec::from_iter(&self.shapes);
-        shapes.sort_by_key(|(shape, _)| shape.has(DEAD_LETTERS));
-
-        let mut trials = Vec::new();
-        for &topic in TOPICS {
-            for scenario in topic.scenarios {
-                let trial = |shape, queues| Trial {
-                    topic,
-                    when: scenario.when.to_owned(),
-                    steps: scenario.steps,
-                    shape,
-                    queues,
-                };
-                let fitting = shapes.iter().filter(|(shape, _)| shape.fits(scenario.on));
-                trials.extend(fitting.map(|&(shape, queues)| trial(shape.clone(), queues)));
-                trials.extend((scenario.on == ONCE).then(|| trial(Shape::default(), &[])));
-            }
+    for (key, value) in &queue.declaration.arguments {
+        let key = key.to_string_lossy();
+        match copy(Argument::named(&key), &value) {
+            Some((argument, value)) => _ = shape.arguments.insert(argument, value),
+            None if key == TYPE || value.as_bool() == Some(false) => {}
+            None => leave_out(format!("the argument {key}")),
         }
-        trials
     }
+
+    for (key, value) in &queue.policy {
+        let Some((argument, value)) = copy(Argument::for_policy_key(&key.to_string()), &value)
+        else {
+            leave_out(format!("the policy key {key}"));
+            continue;
+        };
+        let own = shape.arguments.get(&argument);
+        let is_unset = own.is_none_or(|own| *own == Value::Integer(-1));
+        if is_unset || argument == Argument::Overflow && queue_type == QueueType::Quorum {
+            shape.arguments.insert(argument, value);
+        }
+    }
+    Some(shape)
+}
+
+fn copy(argument: Option<Argument>, value: &amqp_codec::Value<'_>) -> Option<(Argument, Value)> {
+    Some((argument?, argument?.copy(value)?))
 }
 
 #[cfg(test)]
@@ -91,6 +90,8 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::upgrade::scenarios::TOPICS;
+    use crate::upgrade::trial::Plan;
 
     fn inventory(definitions: &Value) -> Inventory {
         Export::read(definitions.to_string()).unwrap().into()
@@ -99,24 +100,13 @@ mod tests {
     #[test]
     fn each_scenario_fits_a_common_shape() {
         let common = Inventory::from(Export::read(COMMON_QUEUES).unwrap());
-        let trials = common.trials();
+        let trials = Plan::new(&common).scenarios;
         assert_eq!((common.shapes.len(), common.left_out.len()), (21, 0));
         for scenario in TOPICS.iter().flat_map(|topic| topic.scenarios) {
             assert!(
                 trials.iter().any(|trial| trial.when == scenario.when),
                 "{}",
                 scenario.when
-            );
-            let is_known = |word: &str| {
-                common
-                    .shapes
-                    .keys()
-                    .any(|shape| shape.has(word.trim_start_matches('!')))
-            };
-            assert!(
-                scenario.on == ONCE || scenario.on.split_whitespace().all(is_known),
-                "{}",
-                scenario.on
             );
         }
     }
@@ -130,8 +120,8 @@ mod tests {
         let [one, many] = [1, 1000]
             .map(|count| inventory(&json!({"queues": Vec::from_iter((0..count).map(queue))})));
         assert_eq!(
-            (many.shapes.len(), many.trials().len()),
-            (1, one.trials().len())
+            (many.shapes.len(), Plan::new(&many).len()),
+            (1, Plan::new(&one).len())
         );
     }
 
@@ -161,12 +151,17 @@ mod tests {
                 "policies": [{"name": "p", "pattern": "", "definition": users}],
                 "parameters": [{"component": "operator_policy", "name": "o", "value": {"pattern": "", "definition": operators}}],
             }));
-            assert!(found.shapes.keys().all(|shape| shape.has(queue_type)));
+            assert!(
+                found
+                    .shapes
+                    .keys()
+                    .all(|shape| shape.queue_type == QueueType::named(queue_type))
+            );
             let settings = found
                 .shapes
                 .keys()
-                .flat_map(|shape| &shape.0)
-                .filter(|(_, value)| **value != queue_type);
+                .flat_map(Shape::as_text)
+                .filter(|(_, value)| value != queue_type);
             let settings = Vec::from_iter(settings.map(|(key, value)| format!("{key}={value}")));
             assert_eq!(
                 (

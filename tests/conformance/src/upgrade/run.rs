@@ -7,11 +7,10 @@ use futures_util::{StreamExt as _, future, stream};
 
 use super::application::Application;
 use super::changes::{self, Change};
-use super::inventory::{NotTried, Trial};
-use super::scenarios::DECLARATION;
-use super::shape::{Shape, TYPE};
-use super::step::{Fact, Outcome};
-use crate::event::SILENCE;
+use super::difference::{self, Difference};
+use super::inventory::NotTried;
+use super::outcome::Outcome;
+use super::trial::{Plan, Trial};
 use crate::fuzz::Broker;
 
 /// For each attempt, how long an application listens for what should not come.
@@ -35,64 +34,80 @@ pub(crate) struct Run<'a> {
 
 impl Run<'_> {
     /// Calls `tell` at the end of each trial, with whether it has shown a difference.
-    pub(crate) async fn changes(&self, trials: &[Trial<'_>], tell: impl Fn(bool)) -> Vec<Change> {
-        let is_first = |trial: &Trial<'_>| trial.topic.name == DECLARATION;
-        let (first, rest) = trials.split_at(trials.partition_point(is_first));
-        let refusals = stream::iter(first).map(|trial| self.refusal(trial));
-        let refusals = refusals
-            .buffered(self.jobs)
-            .inspect(|refusal| tell(refusal.is_some()));
-        let (refused, mut found): (Vec<_>, Vec<_>) = refusals.flat_map(stream::iter).unzip().await;
-
-        let play = async |trial: &Trial<'_>| {
-            let outcomes = match refused.contains(&&trial.shape) {
-                true => None,
-                false => self.settle(trial).await,
-            };
-            let found = outcomes.map_or(Vec::new(), |both| self.compare(trial, &both));
-            tell(!found.is_empty());
-            found
-        };
-        // A large message is played alone, so that its memory adds to nothing else.
-        for together in rest.chunk_by(|one, next| !one.is_large() && !next.is_large()) {
-            let played = stream::iter(together).map(&play).buffered(self.jobs);
-            found.extend(played.collect::<Vec<_>>().await);
+    pub(crate) async fn changes(&self, plan: &Plan<'_>, tell: impl Fn(bool)) -> Vec<Change> {
+        let mut found = Vec::new();
+        let mut refused = Vec::new();
+        let declare = async |trial| (trial, self.refusal(trial).await);
+        let mut declared = stream::iter(&plan.declarations)
+            .map(declare)
+            .buffered(self.jobs);
+        while let Some((trial, refusal)) = declared.next().await {
+            tell(refusal.is_some());
+            if let Some(differences) = refusal {
+                refused.push(&trial.shape);
+                found.extend(differences);
+            }
         }
-        changes::fold(found.into_iter().flatten().collect())
+
+        // A large message is played alone, so that its memory adds to nothing else.
+        let may_overlap = |one: &Trial<'_>, next: &Trial<'_>| !one.is_large() && !next.is_large();
+        for together in plan.scenarios.chunk_by(may_overlap) {
+            let play = async |trial| self.play(trial, &refused).await;
+            let mut played = stream::iter(together).map(play).buffered(self.jobs);
+            while let Some(differences) = played.next().await {
+                tell(!differences.is_empty());
+                found.extend(differences);
+            }
+        }
+        changes::fold(found)
+    }
+
+    async fn play<'t>(
+        &self,
+        trial: &Trial<'t>,
+        refused: &[&super::shape::Shape],
+    ) -> Vec<Difference<'t>> {
+        if refused.contains(&&trial.shape) {
+            return Vec::new();
+        }
+        match self.settle(trial).await {
+            Some(outcomes) => self.compare(trial, &outcomes),
+            None => Vec::new(),
+        }
     }
 
     /// `None` if both brokers accept the shape. Otherwise each setting is declared by itself, which
     /// tells the causes apart without reading the broker's text.
-    async fn refusal<'t>(&self, trial: &'t Trial<'_>) -> Option<(&'t Shape, Vec<Change>)> {
+    async fn refusal<'t>(&self, trial: &Trial<'t>) -> Option<Vec<Difference<'t>>> {
         let outcomes = self.settle(trial).await?;
         outcomes.iter().find_map(Outcome::failure)?;
         let whole = self.compare(trial, &outcomes);
         self.leave_out(HIDDEN.to_owned(), trial);
 
         let mut found = Vec::new();
-        for (key, value) in trial.shape.0.iter().filter(|(key, _)| **key != TYPE) {
-            let mut part = trial.clone();
-            part.shape.keep_only(key);
-            (part.topic.name, part.when) = (key, format!("{} with {key}={value}", trial.when));
+        for setting in trial.shape.settings() {
+            let part = trial.with_only(setting);
             if let Some(outcomes) = self.settle(&part).await {
-                found.extend(changes::find(&part, &outcomes));
+                found.extend(difference::find(&part, &outcomes));
             }
         }
-        Some((&trial.shape, if found.is_empty() { whole } else { found }))
+        Some(if found.is_empty() { whole } else { found })
     }
 
-    fn compare(&self, trial: &Trial<'_>, outcomes @ [old, new]: &[Outcome; 2]) -> Vec<Change> {
+    fn compare<'t>(&self, trial: &Trial<'t>, outcomes: &[Outcome; 2]) -> Vec<Difference<'t>> {
+        let [old, new] = outcomes;
         match new.failure() {
             Some(fact) if old.failure() == Some(fact) && old.facts.len() == new.facts.len() => {
-                if !matches!(fact, Fact::Refused(answer) if !answer.ends_with(SILENCE)) {
+                if fact.is_silence() {
                     self.is_uncertain.set(true);
                 }
-                let (when, failure) = (&trial.when, new.describe(fact));
-                self.leave_out(format!("{when}, because on both brokers {failure}"), trial);
+                let failure = new.describe(fact);
+                let what = format!("{}, because on both brokers {failure}", trial.when);
+                self.leave_out(what, trial);
             }
             _ => self.compared.update(|count| count + 1),
         }
-        changes::find(trial, outcomes)
+        difference::find(trial, outcomes)
     }
 
     /// Both outcomes, if they are alike and complete at once, or else when they have come twice.
@@ -104,7 +119,7 @@ impl Run<'_> {
                 return None;
             }
 
-            let play = |broker| Application::play(broker, trial, quiet);
+            let play = |broker| Application::play(broker, &trial.shape, trial.steps, quiet);
             match future::join(play(&self.brokers[0]), play(&self.brokers[1])).await {
                 (Err(obstacle), _) | (_, Err(obstacle)) => {
                     self.obstacle.borrow_mut().get_or_insert(obstacle);

@@ -1,35 +1,49 @@
-//! Steps and their results. Messages are named m1, m2 and so on, and consumers A, B and so on.
+//! The steps of a scenario. Messages are named m1, m2 and so on, and consumers A, B and so on.
 
 use std::time::Duration;
 
-use amqp_codec::{Method, ShortStr};
-
+use super::argument::Value;
 use super::shape::Setting;
-use crate::compare::describe::Details;
 
 /// In milliseconds.
-pub(super) const SHORT_TTL: &str = "50";
+pub(super) const SHORT_TTL: i64 = 50;
 pub(super) const WAIT: Duration = Duration::from_millis(200);
-pub(super) const REPLY_TO: ShortStr<'static> = ShortStr::from_static("amq.rabbitmq.reply-to");
+pub(super) const MIB: usize = 1 << 20;
+pub(super) const DECLARE: Step = Step::Declare(&[]);
+pub(super) const CONSUME: Step = Step::Consume(Consumer::Ordinary);
 
 #[derive(Clone, Copy)]
 pub(super) enum Step {
-    /// Sends the method that is made from the queue's name, and waits for its answer.
-    Call(fn(ShortStr<'static>) -> Method<'static>),
     /// Declares the queue with these further settings, and a queue for its dead letters.
     Declare(&'static [Setting]),
+    /// Declares the queue with [`SHORT_TTL`] in place of its own TTL.
+    DeclareWithShortTtl,
     /// Binds the queue to an exchange of this type with this key. Later publishes go there.
     Bind(&'static str, &'static str),
-    /// Closes the connection, and opens one with this `frame_max`.
-    Reconnect(u32),
+    /// Declares this exchange passively.
+    CheckExchange(&'static str),
+    /// Closes the connection, and opens another.
+    Reconnect {
+        frame_max: u32,
+    },
     /// Opens a new channel, with transactions instead of confirms.
     Begin,
+    Commit,
+    Rollback,
+    /// Sets the prefetch limit of each later consumer.
+    Prefetch(u16),
+    /// Sets one prefetch limit for all consumers of the channel.
+    GlobalPrefetch(u16),
     /// Publishes so many mandatory messages. Observes which of them are nacked or returned.
     Publish(usize, Form),
-    /// Adds a consumer with these arguments. By default, a stream is read from its start.
-    Consume(&'static [Setting]),
-    /// These two wait for a message, and hold it.
+    Consume(Consumer),
+    /// Adds a consumer for direct replies.
+    ConsumeReplies,
+    /// Cancels consumer A.
+    Cancel,
+    /// Waits for a delivery, and holds it.
     Receive,
+    /// Gets a message, and holds it.
     Get,
     /// Observes the properties and headers of the last message.
     Inspect,
@@ -40,16 +54,30 @@ pub(super) enum Step {
     Settle(Way),
     /// Gives a message back each time it comes. Observes how that ends.
     KeepFailing(Way),
-    /// Sends a message three times through a queue in which it expires: as a dead letter, or with
-    /// [`Way::Ack`] as a copy with the same headers.
-    Retry(Way),
+    /// Sends a message three times through a queue in which it expires, as a dead letter.
+    RetryByRejecting,
+    /// Does the same by publishing a copy with the same headers, and acking the message.
+    RetryByCopying,
     /// Observes the dead letters, if the queue has them: one for each message that is not held.
     ReadDeadLetters,
+    /// Observes how many messages are purged.
+    Purge,
     /// Deletes the queue, and waits for the cancel of its consumer.
     Delete,
     AwaitDeletion,
     /// Lets more time pass than [`SHORT_TTL`].
     Wait,
+}
+
+/// What a consumer asks for. Without an offset, a stream is read from its start.
+#[derive(Clone, Copy)]
+pub(super) enum Consumer {
+    Ordinary,
+    WithoutAcks,
+    Priority(i64),
+    /// In milliseconds.
+    Timeout(i64),
+    Offset(Value),
 }
 
 /// What a message is like. Each is persistent and small, unless its form says otherwise.
@@ -63,7 +91,8 @@ pub(super) enum Form {
     Bytes(usize),
     /// With these in turn. 0 stands for none.
     Priorities(&'static [u8]),
-    Expiring(&'static str),
+    /// After so many milliseconds.
+    Expiring(i64),
     /// With these routing keys in turn. Each is also the value of a header.
     Keys(&'static [&'static str]),
     /// With the routing key "copy" in this header alone.
@@ -85,39 +114,9 @@ pub(super) enum Way {
     Close,
 }
 
-/// What an application sees at a step, in words that do not depend on names or times.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Fact {
-    Seen(String),
-    /// A difference in these leaves both brokers in the same state.
-    Inspected(Details),
-    /// The scenario ends here, because a message has not come.
-    Missing,
-    /// The scenario ends here. The text has the method, and the broker's close or silence.
-    Refused(String),
-}
-
-#[derive(Default)]
-pub(super) struct Outcome {
-    /// One for each step that was begun.
-    pub(super) facts: Vec<Fact>,
-    /// The broker's words for a refusal. Other words for the same refusal are no change.
-    pub(super) reply_text: String,
-}
-
-impl Outcome {
-    pub(super) fn describe(&self, fact: &Fact) -> String {
-        match fact {
-            Fact::Seen(text) => text.clone(),
-            Fact::Inspected(_) => "a message arrives".to_owned(),
-            Fact::Missing => "the message does not arrive".to_owned(),
-            Fact::Refused(answer) => format!("{answer} {}", self.reply_text).trim_end().into(),
-        }
-    }
-
-    /// Why the scenario has ended early.
-    pub(super) fn failure(&self) -> Option<&Fact> {
-        let last = self.facts.last();
-        last.filter(|fact| matches!(fact, Fact::Missing | Fact::Refused(_)))
+impl Step {
+    /// Whether it publishes a message of a mebibyte or more.
+    pub(super) fn is_large(self) -> bool {
+        matches!(self, Self::Publish(_, Form::Bytes(MIB..)))
     }
 }

@@ -1,18 +1,35 @@
 //! The connection and its one channel. Deliveries are put aside while an answer is awaited.
 
-use amqp_codec::{Frame, connection::TuneOk};
+use std::time::Duration;
 
-use super::*;
+use amqp_codec::{Frame, Method, MethodId, basic, connection::TuneOk};
+use tokio::time::timeout;
+
+use super::{Application, CHANNEL, MESSAGES_MAX, Seen};
+use crate::connection::Connection;
 use crate::event::Event;
-use crate::failure::NO_CONNECTION;
+use crate::failure::{Failure, NO_CONNECTION};
+use crate::fuzz::Broker;
+use crate::shorthand::method;
+use crate::upgrade::shape::QueueType;
+
+/// What an application sees of a method that the broker does not refuse.
+pub(super) const ACCEPTED: &str = "accepted";
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Mode {
+    #[default]
+    Confirms,
+    Transactions,
+}
 
 impl Application {
-    pub(super) fn connection(&mut self) -> Result<&mut Connection> {
+    pub(super) fn connection(&mut self) -> Result<&mut Connection, Failure> {
         let connection = self.connection.as_mut();
         connection.ok_or_else(|| Failure::new("a connection", NO_CONNECTION))
     }
 
-    pub(super) async fn connect(&mut self, broker: &Broker<'_>, frame_max: Option<u32>) -> Result {
+    pub(super) async fn connect(&mut self, broker: &Broker<'_>, frame_max: Option<u32>) -> Seen {
         self.close().await;
         let mut login = broker.target.login();
         login.tune_ok = frame_max.map(|frame_max| TuneOk {
@@ -23,7 +40,7 @@ impl Application {
 
         self.last_sent = None;
         self.connection = Some(broker.open_as(&login).await?);
-        self.open(method!(confirm::Select {})).await
+        self.open(Mode::Confirms).await
     }
 
     pub(super) async fn close(&mut self) {
@@ -33,42 +50,60 @@ impl Application {
         }
     }
 
-    /// The method selects confirms or transactions. A stream needs a prefetch limit.
-    async fn open(&mut self, select: Method<'_>) -> Result {
-        (self.is_transactional, self.consumers) = (select.id() == MethodId::TX_SELECT, 0);
+    async fn open(&mut self, mode: Mode) -> Seen {
+        self.mode = mode;
+        self.consumers = 0;
         self.call(method!(channel::Open {})).await?;
-        if self.shape.has("stream") {
-            let prefetch_count = MESSAGES_MAX;
-            self.call(method!(basic::Qos { prefetch_count })).await?;
+        // A stream refuses a consumer without a prefetch limit.
+        if self.shape.is(QueueType::Stream) {
+            self.prefetch(MESSAGES_MAX).await?;
         }
-        self.call(select).await
+
+        match mode {
+            Mode::Confirms => self.call(method!(confirm::Select {})).await,
+            Mode::Transactions => self.call(method!(tx::Select {})).await,
+        }
     }
 
-    pub(super) async fn reopen(&mut self, select: Method<'_>) -> Result {
+    pub(super) async fn reopen(&mut self, mode: Mode) -> Seen {
         self.call(method!(channel::Close {})).await?;
-        self.open(select).await
+        self.open(mode).await
     }
 
-    pub(super) async fn send(&mut self, method: Method<'_>) -> Result {
+    pub(super) async fn prefetch(&mut self, prefetch_count: u16) -> Seen {
+        self.call(method!(basic::Qos { prefetch_count })).await
+    }
+
+    pub(super) async fn global_prefetch(&mut self, prefetch_count: u16) -> Seen {
+        self.call(method! { basic::Qos { prefetch_count, global: true } })
+            .await
+    }
+
+    pub(super) async fn send(&mut self, method: Method<'_>) -> Seen {
         self.last_sent = Some(method.id());
-        let (channel, mut bytes) = (CHANNEL, Vec::new());
-        Frame::Method { channel, method }.encode(&mut bytes)?;
+        let mut bytes = Vec::new();
+        Frame::Method {
+            channel: CHANNEL,
+            method,
+        }
+        .encode(&mut bytes)?;
         self.connection()?.send_bytes(&bytes).await?;
-        Ok("accepted".to_owned())
+        Ok(ACCEPTED.to_owned())
     }
 
-    pub(super) async fn call(&mut self, method: Method<'_>) -> Result {
-        let accepted = self.send(method).await?;
-        match self.answer().await? {
-            Method::QueuePurgeOk(ok) => return Ok(format!("{} are purged", ok.message_count)),
-            Method::QueueDeclareOk(ok) if self.queue.is_empty() => self.queue = ok.queue,
-            _ => {}
-        }
-        Ok(accepted)
+    pub(super) async fn call(&mut self, method: Method<'_>) -> Seen {
+        self.request(method).await?;
+        Ok(ACCEPTED.to_owned())
+    }
+
+    /// Sends the method, and returns its answer.
+    pub(super) async fn request(&mut self, method: Method<'_>) -> Result<Method<'static>, Failure> {
+        self.send(method).await?;
+        self.answer().await
     }
 
     /// The next method that is no delivery. A close is a failure.
-    pub(super) async fn answer(&mut self) -> Result<Method<'static>> {
+    pub(super) async fn answer(&mut self) -> Result<Method<'static>, Failure> {
         loop {
             let event = self.connection()?.next_on(CHANNEL).await;
             match self.sort(event).await? {
@@ -79,7 +114,7 @@ impl Application {
     }
 
     /// Whether a delivery is in the inbox, or comes within this time.
-    pub(super) async fn has_delivery_within(&mut self, time: Duration) -> Result<bool> {
+    pub(super) async fn has_delivery_within(&mut self, time: Duration) -> Result<bool, Failure> {
         while self.inbox.is_empty() {
             match self.connection()?.next_within(time).await {
                 Event::Silence(_) => return Ok(false),
@@ -90,7 +125,7 @@ impl Application {
     }
 
     /// Reads the content of a method, and puts a message into the inbox.
-    async fn sort(&mut self, event: Event) -> Result<Method<'static>> {
+    async fn sort(&mut self, event: Event) -> Result<Method<'static>, Failure> {
         let is_close = |id| id == MethodId::CHANNEL_CLOSE || id == MethodId::CONNECTION_CLOSE;
         let method = event.method().filter(|method| !is_close(method.id()));
         let method = method.ok_or_else(|| Failure::unexpected("an answer", &event))?;

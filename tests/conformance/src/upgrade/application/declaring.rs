@@ -1,78 +1,120 @@
 //! The steps that declare and delete queues.
 
-use super::*;
+use amqp_codec::{Method, Table, queue, table};
+
+use super::channel::ACCEPTED;
+use super::{Application, CHANNEL, Name, Seen};
+use crate::record::Leftover;
+use crate::shorthand::{method, short};
+use crate::upgrade::argument::{Argument, Value};
+use crate::upgrade::shape::{Flag, Setting, TYPE};
+use crate::upgrade::step::SHORT_TTL;
 
 impl Application {
-    pub(super) async fn declare(&mut self, settings: &[Setting]) -> Result {
-        self.shape.0.extend(settings.iter().copied());
-        if !self.shape.has("server-named") {
+    pub(super) async fn declare(&mut self, settings: &[Setting]) -> Seen {
+        for setting in settings {
+            self.shape.set(*setting);
+        }
+        if !self.shape.has_flag(Flag::ServerNamed) {
             self.queue = self.name("queue");
         }
-        if !self.shape.has("exclusive") {
+        if !self.shape.has_flag(Flag::Exclusive) {
             self.leftovers.push(Leftover::Queue(self.queue.clone()));
         }
 
         let mut arguments = Table::EMPTY;
-        for (key, value) in self.shape.0.iter().filter(|(key, _)| key.starts_with("x-")) {
-            arguments.insert(*key, parse(value))?;
+        if let Some(queue_type) = self.shape.queue_type {
+            arguments.insert(TYPE, queue_type.name())?;
         }
-        if self.shape.has(DEAD_LETTERS) {
+        for (argument, value) in &self.shape.arguments {
+            arguments.insert(argument.name(), value.on_wire())?;
+        }
+        if self.shape.has(Argument::DeadLetterExchange) {
             let name = self.name("dead-letters");
-            arguments.insert(DEAD_LETTERS, name.clone())?;
+            arguments.insert(Argument::DeadLetterExchange.name(), name.clone())?;
             self.declare_helper(name, Table::EMPTY).await?;
         }
 
         let declare = queue::Declare {
             queue: self.queue.clone(),
-            durable: !self.shape.has("durable"),
-            exclusive: self.shape.has("exclusive"),
-            auto_delete: self.shape.has("auto-delete"),
+            durable: !self.shape.has_flag(Flag::Transient),
+            exclusive: self.shape.has_flag(Flag::Exclusive),
+            auto_delete: self.shape.has_flag(Flag::AutoDelete),
             arguments,
             ..Default::default()
         };
-        self.call(declare.into()).await
+        if let Method::QueueDeclareOk(declared) = self.request(declare.into()).await?
+            && self.shape.has_flag(Flag::ServerNamed)
+        {
+            self.queue = declared.queue;
+        }
+        Ok(ACCEPTED.to_owned())
+    }
+
+    pub(super) async fn declare_with_short_ttl(&mut self) -> Seen {
+        if let Some(ttl) = self.shape.arguments.get_mut(&Argument::MessageTtl) {
+            *ttl = Value::Integer(SHORT_TTL);
+        }
+        self.declare(&[]).await
     }
 
     /// Declares a classic queue that gets the dead letters, and goes with the connection.
-    pub(super) async fn declare_helper(&mut self, queue: Name, arguments: Table<'_>) -> Result {
+    pub(super) async fn declare_helper(&mut self, queue: Name, arguments: Table<'_>) -> Seen {
         let declare =
             method! { queue::Declare { queue: queue.clone(), exclusive: true, arguments } };
         self.call(declare).await?;
         self.bind(queue, "dead-letters", "fanout", "").await
     }
 
-    pub(super) async fn route(&mut self, kind: &str, key: &str) -> Result {
+    pub(super) async fn route(&mut self, kind: &str, key: &str) -> Seen {
         self.exchange = self.name("exchange");
         self.bind(self.queue.clone(), "exchange", kind, key).await
     }
 
     /// Declares the exchange `what` too.
-    async fn bind(&mut self, queue: Name, what: &str, kind: &str, key: &str) -> Result {
-        let (exchange, kind) = (self.name(what), short(kind));
+    async fn bind(&mut self, queue: Name, what: &str, kind: &str, key: &str) -> Seen {
+        let exchange = self.name(what);
         self.leftovers.push(Leftover::Exchange(exchange.clone()));
-        let declare = method!(exchange::Declare { exchange, kind });
+        let declare = method!(exchange::Declare {
+            exchange,
+            kind: short(kind)
+        });
         self.call(declare).await?;
 
-        let (exchange, arguments) = (self.name(what), table! { "key" => key });
+        let exchange = self.name(what);
+        let arguments = table! { "key" => key };
         let bind = method! { queue::Bind { queue, exchange, routing_key: short(key), arguments } };
         self.call(bind).await
     }
 
+    pub(super) async fn check_exchange(&mut self, name: &str) -> Seen {
+        let declare = method! { exchange::Declare { exchange: short(name), passive: true } };
+        self.call(declare).await
+    }
+
     /// A round trip to the queue.
-    pub(super) async fn ask(&mut self) -> Result {
+    pub(super) async fn ask(&mut self) -> Seen {
         let declare = method! { queue::Declare { queue: self.queue.clone(), passive: true } };
         self.call(declare).await
     }
 
+    pub(super) async fn purge(&mut self) -> Seen {
+        let queue = self.queue.clone();
+        Ok(match self.request(method!(queue::Purge { queue })).await? {
+            Method::QueuePurgeOk(purged) => format!("{} are purged", purged.message_count),
+            _ => ACCEPTED.to_owned(),
+        })
+    }
+
     /// The consumer's cancel can come before or after the answer.
-    pub(super) async fn delete(&mut self) -> Result {
+    pub(super) async fn delete(&mut self) -> Seen {
         let queue = self.queue.clone();
         self.call(method!(queue::Delete { queue })).await?;
         self.answer().await?;
         Ok("the consumer is cancelled".to_owned())
     }
 
-    pub(super) async fn await_deletion(&mut self) -> Result {
+    pub(super) async fn await_deletion(&mut self) -> Seen {
         let queue = self.queue.clone();
         self.connection()?.until_gone(CHANNEL, &queue).await?;
         Ok("the queue is gone".to_owned())

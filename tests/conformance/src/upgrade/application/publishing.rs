@@ -1,13 +1,19 @@
 //! The steps that publish.
 
-use amqp_codec::{Array, Value, basic::Properties};
+use amqp_codec::basic::{self, Properties};
+use amqp_codec::{Array, Method, MethodId, Table, Value, table};
 
-use super::*;
+use super::channel::Mode;
+use super::{Application, CHANNEL, Message, REPLY_TO, Seen, list};
+use crate::compare::describe;
+use crate::failure::Failure;
+use crate::shorthand::short;
+use crate::upgrade::step::Form;
 
 const PERSISTENT: u8 = 2;
 
 impl Application {
-    pub(super) async fn publish_all(&mut self, count: usize, form: Form) -> Result {
+    pub(super) async fn publish_all(&mut self, count: usize, form: Form) -> Seen {
         let mut problems = Vec::new();
         for index in 0..count {
             self.published += 1;
@@ -21,23 +27,27 @@ impl Application {
     }
 
     fn compose(&self, form: Form, index: usize) -> Message {
-        let mut message = Message::default();
-        let (key, properties) = (&mut message.method.routing_key, &mut message.properties);
+        let mut key = self.queue.clone();
         let mut body = format!("m{}", self.published);
-        (*key, properties.delivery_mode) = (self.queue.clone(), Some(PERSISTENT));
+        let mut properties = Properties::EMPTY;
+        properties.delivery_mode = Some(PERSISTENT);
 
         match form {
             Form::Plain => {}
-            Form::Bare => *properties = Properties::EMPTY,
-            Form::Full => *properties = full_properties(),
+            Form::Bare => properties = Properties::EMPTY,
+            Form::Full => properties = full_properties(),
             Form::Bytes(size) => body += &".".repeat(size - body.len()),
             Form::Priorities(priorities) => match priorities[index] {
                 0 => body = "none".to_owned(),
-                priority => (body, properties.priority) = (priority.to_string(), Some(priority)),
+                priority => {
+                    body = priority.to_string();
+                    properties.priority = Some(priority);
+                }
             },
-            Form::Expiring(ttl) => properties.expiration = Some(short(ttl)),
+            Form::Expiring(millis) => properties.expiration = Some(short(&millis.to_string())),
             Form::Keys(keys) => {
-                (body, *key) = (format!("key:{}", keys[index]), short(keys[index]));
+                key = short(keys[index]);
+                body = format!("key:{}", keys[index]);
                 properties.headers = Some(table! { "key" => keys[index] }.into());
             }
             Form::CopiedBy(header) => {
@@ -45,18 +55,25 @@ impl Application {
                 properties.headers = Some(headers.into());
             }
             Form::Request => properties.reply_to = Some(REPLY_TO),
-            Form::Reply => *key = self.last.properties.reply_to.clone().unwrap_or_default(),
+            Form::Reply => key = self.last.properties.reply_to.clone().unwrap_or_default(),
         }
+
+        let mut message = Message::default();
+        message.method.routing_key = key;
+        message.properties = properties;
         message.body = body.into();
         message
     }
 
     /// Waits for the confirm, except in a transaction. Tells if the message is nacked or returned.
-    pub(super) async fn publish(&mut self, message: &Message) -> Result<Option<&'static str>> {
+    pub(super) async fn publish(
+        &mut self,
+        message: &Message,
+    ) -> Result<Option<&'static str>, Failure> {
         let publish = basic::Publish {
             exchange: self.exchange.clone(),
             routing_key: message.method.routing_key.clone(),
-            mandatory: !self.is_transactional,
+            mandatory: self.mode == Mode::Confirms,
             ..Default::default()
         };
         self.last_sent = Some(MethodId::BASIC_PUBLISH);
@@ -65,7 +82,7 @@ impl Application {
         sending.await?;
 
         let mut problem = None;
-        while !self.is_transactional {
+        while self.mode == Mode::Confirms {
             match self.answer().await? {
                 Method::BasicReturn(_) => problem = Some("returned"),
                 Method::BasicAck(_) => break,

@@ -1,0 +1,110 @@
+//! Whether a message reaches its queue: exchanges and sizes.
+
+use crate::compare::Class;
+use crate::upgrade::scenario::On::PlainQueue;
+use crate::upgrade::scenario::{Scenario, Title, Topic};
+use crate::upgrade::step::Form::*;
+use crate::upgrade::step::Step::*;
+use crate::upgrade::step::{CONSUME, DECLARE, MIB};
+
+pub(super) const ROUTING: Topic = Topic {
+    class: Class::Messages,
+    name: "routing",
+    title: Title::Fixed("Messages are routed differently"),
+    scenarios: &[
+        Scenario {
+            when: "Routing through a direct exchange",
+            on: PlainQueue,
+            steps: &[
+                DECLARE,
+                Bind("direct", "a.b"),
+                Publish(3, Keys(&["a.b", "a", "A.B"])),
+                CONSUME,
+                Collect,
+                Inspect,
+            ],
+        },
+        Scenario {
+            when: "Routing through a topic exchange",
+            on: PlainQueue,
+            steps: &[
+                DECLARE,
+                Bind("topic", "a.*.c.#"),
+                Bind("topic", "#.z"),
+                Publish(5, Keys(&["a.b.c", "a.b.c.d.z", "a.c", "z", ""])),
+                CONSUME,
+                Collect,
+            ],
+        },
+        Scenario {
+            when: "Binding with three # in one key",
+            on: PlainQueue,
+            steps: &[
+                DECLARE,
+                Bind("topic", "#.a.#.b.#"),
+                Publish(1, Keys(&["a.b"])),
+            ],
+        },
+        Scenario {
+            when: "Routing through a headers exchange",
+            on: PlainQueue,
+            steps: &[
+                DECLARE,
+                Bind("headers", "a"),
+                Publish(2, Keys(&["a", "b"])),
+                CONSUME,
+                Collect,
+            ],
+        },
+        Scenario {
+            when: "Routing by CC and BCC",
+            on: PlainQueue,
+            steps: &[
+                DECLARE,
+                Bind("direct", "copy"),
+                Publish(1, CopiedBy("CC")),
+                Publish(1, CopiedBy("BCC")),
+                CONSUME,
+                Receive,
+                Inspect,
+                Receive,
+                Inspect,
+            ],
+        },
+    ],
+};
+
+pub(super) const MESSAGE_SIZE: Topic = Topic {
+    class: Class::Messages,
+    name: "message-size",
+    title: Title::Fixed("Large messages are treated differently"),
+    scenarios: &[
+        Scenario {
+            when: "Publishing a body of 1 MiB",
+            on: PlainQueue,
+            steps: &[DECLARE, Publish(1, Bytes(MIB)), CONSUME, Work(1)],
+        },
+        Scenario {
+            when: "Publishing a body of 17 MiB",
+            on: PlainQueue,
+            steps: &[DECLARE, Publish(1, Bytes(17 * MIB)), CONSUME, Work(1)],
+        },
+    ],
+};
+
+pub(super) const FRAME_MAX: Topic = Topic {
+    class: Class::Messages,
+    name: "frame-max",
+    title: Title::Fixed("Small frames are treated differently"),
+    scenarios: &[Scenario {
+        when: "Connecting with a frame_max of 4096",
+        on: PlainQueue,
+        steps: &[
+            Reconnect { frame_max: 4096 },
+            DECLARE,
+            Publish(1, Bytes(10_000)),
+            CONSUME,
+            Work(1),
+        ],
+    }],
+};
