@@ -16,7 +16,7 @@ pub mod protocol;
 pub use amqp_codec as codec;
 #[cfg(feature = "broker")]
 pub use broker::{
-    Broker, Builder, Client, DefinitionsError, DeprecatedFeature, Export, ExportedQueue, Fault,
-    NotArrived, NotEmpty, Often, OnConnect, OnDeliver, OnPublish, Permissions, Queue, Refusal,
-    UnknownVersion, Version,
+    Broker, Builder, Client, DefinitionsError, DeprecatedFeature, Export, ExportedBinding,
+    ExportedExchange, ExportedPolicy, ExportedQueue, Fault, NotArrived, NotEmpty, Often, OnConnect,
+    OnDeliver, OnPublish, Permissions, PolicyMatches, Queue, Refusal, UnknownVersion, Version,
 };

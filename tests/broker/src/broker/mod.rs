@@ -30,7 +30,10 @@ use tokio::task::JoinHandle;
 pub use access::Permissions;
 pub use builder::Builder;
 pub use client::Client;
-pub use definitions::{DefinitionsError, Export, ExportedQueue};
+pub use definitions::{
+    DefinitionsError, Export, ExportedBinding, ExportedExchange, ExportedPolicy, ExportedQueue,
+    PolicyMatches,
+};
 pub use faults::{Fault, Often, OnConnect, OnDeliver, OnPublish};
 pub use host::{DeprecatedFeature, UnknownVersion, Version};
 pub use queue::{NotArrived, NotEmpty, Queue};

@@ -7,14 +7,16 @@ mod topology;
 
 use std::fmt::Write as _;
 
-use amqp_codec::{exchange, queue, short};
+use amqp_codec::{Table, exchange, queue, short};
 
 use super::access::Access;
 use super::host::{Client, ConnectionId, Policy};
 use super::refusal::Refusal;
 use super::server::Shared;
 use crate::json::printable;
-pub use export::{Export, ExportedQueue};
+pub use export::{
+    Export, ExportedBinding, ExportedExchange, ExportedPolicy, ExportedQueue, PolicyMatches,
+};
 pub(super) use file::read;
 
 /// Why definitions were not loaded.
@@ -61,6 +63,7 @@ pub(super) struct Definitions {
     not_honoured: Vec<String>,
     /// Those lines of `not_honoured` that stand for a whole policy.
     ignored_policies: Vec<String>,
+    policies: Vec<ExportedPolicy>,
 }
 
 #[derive(Clone)]
@@ -76,8 +79,12 @@ enum Step {
     DefaultQueueType(String),
     Policy(Policy),
     Exchange(exchange::Declare<'static>),
-    /// With its `type`, if it has no `x-queue-type`.
-    Queue(queue::Declare<'static>, Option<String>),
+    Queue {
+        declare: queue::Declare<'static>,
+        written_arguments: Table<'static>,
+        /// Its `type`, if it has no `x-queue-type`.
+        written_type: Option<String>,
+    },
     BindExchange(exchange::Bind<'static>),
     BindQueue(queue::Bind<'static>),
 }
@@ -87,7 +94,7 @@ impl Step {
     fn rank(&self) -> u8 {
         match self {
             Self::DefaultQueueType(_) | Self::Policy(_) => 0,
-            Self::Exchange(_) | Self::Queue(..) => 1,
+            Self::Exchange(_) | Self::Queue { .. } => 1,
             Self::BindExchange(_) | Self::BindQueue(_) => 2,
         }
     }
@@ -148,7 +155,7 @@ fn take(
                 Err(refusal) if host.has_exchange(&declare.exchange) => keep_first(label, &refusal),
                 declared => declared?,
             },
-            Step::Queue(mut declare, kind) => {
+            Step::Queue { mut declare, written_type: kind, .. } => {
                 let imported: &str = host.default_queue_type(&declare);
                 if kind.as_ref().is_some_and(|kind| kind != imported) {
                     let text: String = format!(

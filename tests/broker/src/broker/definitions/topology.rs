@@ -5,7 +5,7 @@ use regex_lite::Regex;
 
 use super::super::host::Policy;
 use super::file::{Reader, ignore};
-use super::{Step, warn};
+use super::{ExportedPolicy, Step, warn};
 use crate::json::{Object, whole};
 
 type Name = ShortStr<'static>;
@@ -24,17 +24,7 @@ impl Reader<'_> {
             return Ok(());
         }
         let label = format!("operator policy {name:?} in {host:?}");
-        let policy = self.read_policy(&label, &name, item.object("value")?)?;
-        if let Some(policy) = policy {
-            self.add(
-                &host,
-                &label,
-                Step::Policy(Policy {
-                    is_operators: true,
-                    ..policy
-                }),
-            );
-        }
+        self.read_policy(&label, host, &name, item.object("value")?, true)?;
         self.finish(&label, item);
         Ok(())
     }
@@ -42,37 +32,49 @@ impl Reader<'_> {
     pub(super) fn policy(&mut self, mut item: Object) -> Result<(), String> {
         let (name, host): (Name, _) = (item.need("name")?, self.host_of(&mut item)?);
         let label = format!("policy {name:?} in {host:?}");
-        if let Some(policy) = self.read_policy(&label, &name, item)? {
-            self.add(&host, &label, Step::Policy(policy));
-        }
-        Ok(())
+        self.read_policy(&label, host, &name, item, false)
     }
 
     fn read_policy(
         &mut self,
         label: &str,
+        host: String,
         name: &Name,
         mut item: Object,
-    ) -> Result<Option<Policy>, String> {
+        is_operator_policy: bool,
+    ) -> Result<(), String> {
         let pattern: String = item.need("pattern")?;
-        let apply_to = item.get("apply-to")?.unwrap_or_else(|| "all".to_owned());
+        let apply_to: String = item.get("apply-to")?.unwrap_or_else(|| "all".to_owned());
         let priority = item.get("priority")?.unwrap_or(0);
         let definition = with_integers(&item.need("definition")?);
         self.finish(label, item);
+        self.definitions.policies.push(ExportedPolicy {
+            virtual_host: host.clone(),
+            name: name.to_string(),
+            pattern: pattern.clone(),
+            apply_to: apply_to.clone(),
+            priority,
+            definition: definition.clone(),
+            is_operator_policy,
+        });
         let pattern = Regex::new(&pattern).inspect_err(|error| {
             let reason = format!("the pattern is not supported: {error}");
             self.definitions.leave_out(label, &reason);
             let line = format!("{label}: {reason}");
             self.definitions.ignored_policies.push(line);
         });
-        Ok(pattern.ok().map(|pattern| Policy {
-            name: name.to_string(),
-            pattern,
-            apply_to,
-            priority,
-            definition,
-            is_operators: false,
-        }))
+        if let Ok(pattern) = pattern {
+            let policy = Policy {
+                name: name.to_string(),
+                pattern,
+                apply_to,
+                priority,
+                definition,
+                is_operators: is_operator_policy,
+            };
+            self.add(&host, label, Step::Policy(policy));
+        }
+        Ok(())
     }
 
     pub(super) fn exchange(&mut self, mut item: Object) -> Result<(), String> {
@@ -109,7 +111,8 @@ impl Reader<'_> {
             );
             return Ok(());
         }
-        let arguments = with_integers(&item.get("arguments")?.unwrap_or_default());
+        let written_arguments = item.get("arguments")?.unwrap_or_default();
+        let arguments = with_integers(&written_arguments);
         let mut kind: Option<String> = item.get("type")?;
         if let Some(argument) = arguments.get("x-queue-type")
             && let Some(kind) = kind.take()
@@ -129,7 +132,12 @@ impl Reader<'_> {
             arguments,
             ..Default::default()
         };
-        self.add(&host, &label, Step::Queue(declare, kind));
+        let step = Step::Queue {
+            declare,
+            written_arguments,
+            written_type: kind,
+        };
+        self.add(&host, &label, step);
         self.finish(&label, item);
         Ok(())
     }
