@@ -10,6 +10,7 @@ mod changes;
 mod difference;
 mod inventory;
 mod outcome;
+mod rules;
 mod run;
 mod scenario;
 mod scenarios;
