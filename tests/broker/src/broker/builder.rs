@@ -23,6 +23,7 @@ pub struct Builder {
     hosts: Vec<String>,
     definitions: Definitions,
     memory_max: usize,
+    transaction_messages_max: usize,
     version: Version,
     permitted: Vec<DeprecatedFeature>,
     tls: Option<Tls>,
@@ -64,6 +65,7 @@ impl Broker {
             hosts: vec!["/".to_owned()],
             definitions: Definitions::default(),
             memory_max: 1 << 30,
+            transaction_messages_max: usize::MAX,
             version: Version::default(),
             permitted: Vec::new(),
             tls: None,
@@ -178,6 +180,17 @@ impl Builder {
         self
     }
 
+    /// Limits the publishes of one transaction, like `channel_tx_message_max` of RabbitMQ 4.3.6,
+    /// which is 10,000 there. By default there is no limit, whatever the [`version`](Self::version).
+    ///
+    /// The first publish above the limit closes its channel with 406, and the transaction is
+    /// discarded. Unroutable messages count, and acks do not. A commit or a rollback starts the
+    /// count again. A limit of 0 refuses every publish in a transaction.
+    pub fn transaction_messages_max(mut self, max: usize) -> Self {
+        self.transaction_messages_max = max;
+        self
+    }
+
     /// Uses TLS instead of plain TCP.
     #[cfg(feature = "tls")]
     pub fn tls(mut self, config: Arc<tokio_rustls::rustls::ServerConfig>) -> Self {
@@ -218,7 +231,7 @@ impl Builder {
         let listener = TcpListener::bind(self.address).await?;
         let address = listener.local_addr()?;
         let secure = self.tls.is_some();
-        let shared = Shared::new(
+        let mut shared = Shared::new(
             self.config,
             self.users,
             &self.hosts,
@@ -226,6 +239,7 @@ impl Builder {
             self.version,
             &self.permitted,
         );
+        shared.transaction_messages_max = self.transaction_messages_max;
         let shared = Arc::new(shared);
         let left_out = self.definitions.apply(&shared);
         let tasks = [

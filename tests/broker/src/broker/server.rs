@@ -30,6 +30,8 @@ pub(crate) struct Shared {
     last_connection: AtomicU64,
     gauge: Gauge,
     memory_max: usize,
+    /// How many publishes one transaction may have.
+    pub(crate) transaction_messages_max: usize,
     blocks: Mutex<Blocks>,
     /// Set by [`Broker::block`](crate::Broker::block), if this broker refuses instead of blocking.
     pub(crate) is_low_on_disk: AtomicBool,
@@ -84,6 +86,7 @@ impl Shared {
             last_connection: AtomicU64::new(0),
             gauge,
             memory_max,
+            transaction_messages_max: usize::MAX,
             blocks: Mutex::default(),
             is_low_on_disk: AtomicBool::new(false),
             timer,

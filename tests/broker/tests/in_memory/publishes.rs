@@ -217,3 +217,49 @@ async fn a_reply_address_is_a_queue_only_on_4_3() {
         assert_eq!(codes, expected, "{version}");
     }
 }
+
+/// The text, and what counts, are those of RabbitMQ 4.3.6.
+#[tokio::test]
+async fn a_transaction_has_a_limit_only_on_request() {
+    let text = "transaction has reached the maximum of 2 uncommitted publishes";
+    // `p` publishes, `u` does so without a route, `c` commits and `r` rolls back.
+    for (max, steps, is_refused, ready) in [
+        (Some(2), "ppcpprpp".to_owned(), false, 4),
+        (Some(2), "pcppp".to_owned(), true, 1),
+        (Some(2), "uup".to_owned(), true, 0),
+        (None, "p".repeat(10_001), false, 10_001),
+    ] {
+        let mut builder = Broker::builder().version(Version::V4_3);
+        if let Some(max) = max {
+            builder = builder.transaction_messages_max(max);
+        }
+        let broker = builder.start().await.unwrap();
+        broker.queue("orders").declare();
+        let connection = connect(&broker, "publisher").await;
+        let channel = connection.open_channel().await.unwrap();
+        let mut channel = channel.tx_select().await.unwrap();
+
+        for step in steps.chars() {
+            match step {
+                'c' => drop(channel.commit().await.unwrap()),
+                'r' => drop(channel.rollback().await.unwrap()),
+                'u' => channel
+                    .publish("", "nowhere", Message::new("tea"))
+                    .await
+                    .unwrap(),
+                _ => channel
+                    .publish("", "orders", Message::new("tea"))
+                    .await
+                    .unwrap(),
+            }
+        }
+        let error = channel
+            .commit()
+            .await
+            .err()
+            .map(|error| format!("{error:?}"));
+        let has_text = error.map(|error| error.contains(text));
+        assert_eq!(has_text, is_refused.then_some(true), "{steps}");
+        assert_eq!(broker.queue("orders").ready(), ready, "{steps}");
+    }
+}

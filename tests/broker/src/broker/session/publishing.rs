@@ -34,6 +34,11 @@ impl Session {
             mandatory,
             in_transaction,
         } = publish;
+        // RabbitMQ checks this limit before it looks at the exchange or the properties.
+        if in_transaction {
+            self.check_transaction_length(id.channel())?;
+        }
+
         let origin = self.origin(id.channel());
         if self.broker.version.rules().creates_missing_queues && message.exchange().is_empty() {
             create_queue(host, client, &message);
@@ -57,6 +62,15 @@ impl Session {
             }
             false => Ok(()),
         }
+    }
+
+    fn check_transaction_length(&self, channel: ChannelId) -> Result<(), Refusal> {
+        let max = self.broker.transaction_messages_max;
+        if self.transactions.get(&channel).map_or(0, Vec::len) < max {
+            return Ok(());
+        }
+        let text = format!("transaction has reached the maximum of {max} uncommitted publishes");
+        Err(Refusal::precondition(text))
     }
 
     pub(super) fn refuse_publish(&self, channel: ChannelId, refusal: Refusal) {
