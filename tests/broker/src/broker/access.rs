@@ -63,11 +63,19 @@ impl Permissions {
     /// # Errors
     /// One of them is not a regular expression.
     pub fn new(configure: &str, write: &str, read: &str) -> Result<Self, regex_lite::Error> {
-        Ok(Self {
-            configure: Some(Regex::new(configure)?),
-            write: Some(Regex::new(write)?),
-            read: Some(Regex::new(read)?),
-        })
+        Ok(Self::of(
+            Regex::new(configure)?,
+            Regex::new(write)?,
+            Regex::new(read)?,
+        ))
+    }
+
+    pub(crate) fn of(configure: Regex, write: Regex, read: Regex) -> Self {
+        Self {
+            configure: Some(configure),
+            write: Some(write),
+            read: Some(read),
+        }
     }
 }
 

@@ -141,7 +141,7 @@ impl Builder {
     /// ```
     ///
     /// # Errors
-    /// The content is too large, or is not a well-formed definitions file.
+    /// The content or its patterns are too large, or it is not a well-formed definitions file.
     pub fn definitions(self, json: impl AsRef<[u8]>) -> Result<Self, DefinitionsError> {
         self.read(json.as_ref(), None)
     }
@@ -203,7 +203,7 @@ impl Builder {
     /// # Errors
     /// The address is in use, or does not belong to this machine. Or the broker cannot honour all
     /// [`definitions`](Self::definitions): then the kind is `InvalidInput`, and the inner error is
-    /// [`DefinitionsError::NotHonoured`].
+    /// [`DefinitionsError::NotHonoured`] or [`DefinitionsError::MatchingTooSlow`].
     ///
     /// # Panics
     /// Outside of a tokio runtime.
@@ -223,7 +223,9 @@ impl Builder {
     /// line that names the part and the reason.
     ///
     /// # Errors
-    /// The address is in use, or does not belong to this machine.
+    /// The address is in use, or does not belong to this machine. Or matching the policies takes too
+    /// long: then the kind is `InvalidInput`, and the inner error is
+    /// [`DefinitionsError::MatchingTooSlow`].
     ///
     /// # Panics
     /// Outside of a tokio runtime.
@@ -242,6 +244,8 @@ impl Builder {
         shared.transaction_messages_max = self.transaction_messages_max;
         let shared = Arc::new(shared);
         let left_out = self.definitions.apply(&shared);
+        let left_out =
+            left_out.map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
         let tasks = [
             tokio::spawn(listen(Arc::clone(&shared), listener, self.tls)),
             tokio::spawn(Arc::clone(&shared).keep_time()),

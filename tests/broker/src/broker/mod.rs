@@ -10,6 +10,7 @@ mod host;
 mod link;
 mod listener;
 mod passwords;
+mod pattern;
 mod queue;
 mod refusal;
 mod server;

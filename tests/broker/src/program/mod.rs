@@ -12,7 +12,7 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::Path;
 use std::time::Duration;
 
-use amqp_broker::{Broker, Builder};
+use amqp_broker::{Broker, Builder, DefinitionsError};
 use tokio::runtime::Handle;
 
 use options::Options;
@@ -68,12 +68,16 @@ async fn start(options: &Options) -> Result<Broker, String> {
         true => builder.start_partial().await,
         false => builder.start().await.map(|broker| (broker, Vec::new())),
     };
-    let (broker, left_out) = started.map_err(|error| match error.get_ref() {
-        Some(cause) if cause.is::<amqp_broker::DefinitionsError>() => {
-            format!("{cause}\nTo start without this, add --partial.")
-        }
-        _ => format!("cannot listen on {address}: {error}"),
-    })?;
+    let (broker, left_out) =
+        started.map_err(
+            |error| match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+                Some(cause @ DefinitionsError::NotHonoured(_)) => {
+                    format!("{cause}\nTo start without this, add --partial.")
+                }
+                Some(cause) => cause.to_string(),
+                None => format!("cannot listen on {address}: {error}"),
+            },
+        )?;
     for item in left_out {
         say(&format!("not honoured: {item}"));
     }

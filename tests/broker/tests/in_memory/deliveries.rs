@@ -1,9 +1,9 @@
 use std::time::{Duration, Instant};
 
-use amqp_broker::Broker;
 use amqp_broker::protocol::Message;
+use amqp_broker::{Broker, Version};
 use amqp_client::codec::basic::Properties;
-use amqp_client::codec::{short, table};
+use amqp_client::codec::{Value, queue, short, table};
 use amqp_client::{Binding, Consume, QueueDeclare};
 
 use crate::client::{bodies, connect, consumer, next};
@@ -234,4 +234,37 @@ async fn nothing_is_delivered_or_acknowledged_after_a_cut() {
     let mut second = consumer(&broker, "jobs").await;
     let both = [next(&mut second).await, next(&mut second).await];
     assert_eq!(both.map(|delivery| delivery.redelivered()), [true, false]);
+}
+
+/// The numbers of deliveries are those of RabbitMQ 4.0 and 4.3.
+#[tokio::test]
+async fn only_4_0_heeds_a_delivery_limit_that_is_no_integer() {
+    const TRIES: usize = 25;
+    for (version, limit, expected) in [
+        (Version::V4_0, Value::F64(5.0), 6),
+        (Version::V4_0, Value::from("5"), TRIES),
+        (Version::V4_3, Value::F64(5.0), 21),
+        (Version::V4_3, Value::from("5"), 21),
+    ] {
+        let broker = Broker::builder().version(version).start().await.unwrap();
+        let queue = broker.queue("orders");
+        let declare = queue::Declare {
+            durable: true,
+            arguments: table! { "x-queue-type" => "quorum", "x-delivery-limit" => limit.clone() },
+            ..Default::default()
+        };
+        queue.declare_with(declare).unwrap();
+        queue.put("tea");
+
+        // A channel that closes with the message counts as a failed delivery on both versions.
+        let connection = connect(&broker, "consumer").await;
+        let mut deliveries = 0;
+        while deliveries < TRIES && queue.ready() == 1 {
+            let channel = connection.open_channel().await.unwrap();
+            let _held = channel.get("orders").await.unwrap();
+            channel.close().await.unwrap();
+            deliveries += 1;
+        }
+        assert_eq!(deliveries, expected, "{version} {limit:?}");
+    }
 }

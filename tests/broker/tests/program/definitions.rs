@@ -241,7 +241,7 @@ async fn all_that_is_not_honoured_is_named() {
         "parameters": [{"vhost": "/", "component": "shovel", "name": "s", "value": {"src-uri": "amqp://a:secret@b"}}],
         "policies": [
             {"vhost": "/", "name": "p", "pattern": "", "definition": {"federation-upstream": "u", "max-length": 1}},
-            {"vhost": "/", "name": "ahead", "pattern": "^(?!amq)", "definition": {"max-length": 1}},
+            {"vhost": "/", "name": "recursive", "pattern": "(a)(?1)", "definition": {"max-length": 1}},
         ],
         "exchanges": [{"vhost": "/", "name": "later\u{1b}[2J", "type": "x-delayed-message\u{1b}[2J"}],
         "queues": [{"vhost": "/", "name": "q", "durabel": false}, {"vhost": "nowhere", "name": "q"}],
@@ -260,7 +260,7 @@ async fn all_that_is_not_honoured_is_named() {
         r#"topic permissions of "a" for "amq.topic" in "/""#,
         r#"global parameter "mqtt_port_to_vhost_mapping""#,
         r#"parameter "s" in "/": the component "shovel""#,
-        r#"policy "ahead" in "/": the pattern is not supported"#,
+        r#"policy "recursive" in "/": the pattern is not supported"#,
         r#"queue "q" in "/": unknown keys: "durabel""#,
         r#"the file: unknown keys: "shovels""#,
         r#"policy "p" in "/": unsupported keys: ["federation-upstream"]"#,

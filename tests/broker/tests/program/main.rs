@@ -6,6 +6,7 @@ mod command_line;
 mod commands;
 mod definitions;
 mod manual;
+mod patterns;
 
 use std::process::{Output, Stdio};
 use std::time::Duration;

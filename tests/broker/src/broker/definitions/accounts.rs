@@ -6,6 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::super::access::Permissions;
 use super::super::hashes::{Hashing, Password};
+use super::super::pattern::PatternError;
 use super::file::Reader;
 use super::warn;
 use crate::json::{FromJson as _, Object, printable};
@@ -69,12 +70,13 @@ impl Reader<'_> {
                 }
             })
         };
-        let permissions = Permissions::new(
-            &pattern("configure")?,
-            &pattern("write")?,
-            &pattern("read")?,
-        );
-        match permissions {
+        let patterns = [pattern("configure")?, pattern("write")?, pattern("read")?];
+        if self.definitions.skips_permissions || self.too_large.is_some() {
+            return Ok(());
+        }
+
+        match self.compile_permissions(&patterns) {
+            Err(PatternError::TooLarge) => self.too_large = Some(label.clone()),
             _ if !self.users.has(user) => {
                 self.definitions.leave_out(&label, "there is no such user")
             }
@@ -84,13 +86,25 @@ impl Reader<'_> {
             _ if host == "*" => self
                 .definitions
                 .leave_out(&label, "this name stands for all virtual hosts here"),
-            Err(error) => self
+            Err(PatternError::Unsupported(error)) => self
                 .definitions
                 .leave_out(&label, &format!("a pattern is not supported: {error}")),
             Ok(permissions) => self.users.permit(user, host, permissions),
         }
         self.finish(&label, item);
         Ok(())
+    }
+
+    fn compile_permissions(
+        &mut self,
+        [configure, write, read]: &[String; 3],
+    ) -> Result<Permissions, PatternError> {
+        let mut compile = |text| self.definitions.patterns.permission(text);
+        Ok(Permissions::of(
+            compile(configure)?,
+            compile(write)?,
+            compile(read)?,
+        ))
     }
 
     pub(super) fn topic_permission(&mut self, mut item: Object) -> Result<(), String> {

@@ -1,16 +1,13 @@
-//! What a file says about its queues, for a program that starts no broker from it.
+//! What a file says about its topology, for a program that starts no broker from it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
-use amqp_codec::{Table, exchange, queue};
-use regex_lite::Regex;
+use amqp_codec::{ShortStr, Table, exchange, queue};
 
 use super::super::access::Users;
 use super::super::host::Policies;
-use super::{Definitions, DefinitionsError, Item, Step, read};
-
-/// Each queue is matched against each policy.
-const POLICIES_MAX: usize = 2000;
+use super::super::pattern::{Matcher, Pattern, Verdict};
+use super::{Definitions, DefinitionsError, Item, MatchingWork, Step, read};
 
 /// The topology and the policies of a definitions file. It has nothing about users.
 #[derive(Debug, Clone)]
@@ -18,8 +15,8 @@ const POLICIES_MAX: usize = 2000;
 pub struct Export {
     /// In the order of the file.
     pub queues: Vec<ExportedQueue>,
-    /// The policies that are applied to no queue, each as one line with the reason: a value is
-    /// invalid, the pattern is not supported, or the file has over 2,000 policies.
+    /// The policies that [`ExportedQueue::policy`] leaves out, each as one line with the reason: a
+    /// value is invalid, the pattern is not supported, or its match with a queue exceeded its bound.
     pub ignored_policies: Vec<String>,
     /// All policies and operator policies, also those with keys or values that the in-memory broker
     /// does not accept. They are in the order of the file, with the operator policies first. A later
@@ -32,6 +29,16 @@ pub struct Export {
     pub bindings: Vec<ExportedBinding>,
     /// The default queue type of each virtual host for which the file gives one.
     pub default_queue_types: BTreeMap<String, String>,
+    /// The patterns of `policies`, by virtual host.
+    patterns: HashMap<String, Vec<IndexedPattern>>,
+}
+
+#[derive(Debug, Clone)]
+struct IndexedPattern {
+    /// The position of its policy in [`Export::policies`].
+    index: usize,
+    /// `None` if it is not supported.
+    pattern: Option<Pattern>,
 }
 
 /// A queue of an [`Export`].
@@ -44,7 +51,8 @@ pub struct ExportedQueue {
     pub declaration: queue::Declare<'static>,
     /// Its `x-queue-type`, or else its `type`, or else the default of its virtual host.
     pub queue_type: String,
-    /// What its policy and its operator policy set together, by the rules of RabbitMQ 4.0.
+    /// What its policy and its operator policy set together, by the rules of RabbitMQ 4.0. It is
+    /// empty if a match that would decide this exceeded its bound.
     pub policy: Table<'static>,
     /// Its arguments as the file has them. Here `1.8e6` is a double, and in `declaration` an integer.
     pub written_arguments: Table<'static>,
@@ -113,114 +121,197 @@ impl Export {
     /// Reads the files that [`Builder::definitions`](crate::Builder::definitions) reads.
     ///
     /// # Errors
-    /// The content is too large, or is not a well-formed definitions file.
+    /// The content or the patterns of its policies are too large, matching them against its queues
+    /// takes too long, or it is not a well-formed definitions file.
     pub fn read(json: impl AsRef<[u8]>) -> Result<Self, DefinitionsError> {
-        let (mut file, mut users) = (Definitions::default(), Users::default());
-        read(json.as_ref(), None, &mut file, &mut users, &mut Vec::new())?;
-        file.items.sort_by_key(|item| item.step.rank().min(1));
+        let mut file = Definitions {
+            skips_permissions: true,
+            ..Definitions::default()
+        };
+        read(
+            json.as_ref(),
+            None,
+            &mut file,
+            &mut Users::default(),
+            &mut Vec::new(),
+        )?;
 
-        let (mut queues, mut ignored_policies) = (Vec::new(), file.ignored_policies);
-        let mut hosts = BTreeMap::<String, (Option<String>, Policies)>::new();
-        let (mut exchanges, mut bindings) = (Vec::new(), Vec::new());
-        let mut policy_count = 0;
-        for Item { host, label, step } in file.items {
-            let (default_type, policies) = hosts.entry(host.clone()).or_default();
-            match step {
-                Step::DefaultQueueType(name) => *default_type = Some(name),
-                Step::Policy(_) if policy_count == POLICIES_MAX => {
-                    ignored_policies.push(format!("{label}: there are too many"));
+        let mut reader = ExportReader::new(file.ignored_policies);
+        reader.add_policies(file.policies);
+        // Queues depend on policies and default types. All else keeps the order of the file.
+        file.items.sort_by_key(|item| item.step.rank() > 0);
+        for item in file.items {
+            reader.add(item)?;
+        }
+        Ok(reader.export)
+    }
+
+    /// The policies of a virtual host whose pattern matches the name of a queue or exchange. It does
+    /// not look at their `apply-to`, keys or values.
+    ///
+    /// The work of a call is bounded, and the same name always gets the same answer. The patterns
+    /// were compiled by [`read`](Self::read), so do not change or reorder `policies` before a call.
+    #[must_use]
+    pub fn policies_matching(&self, virtual_host: &str, name: &str) -> PolicyMatches<'_> {
+        self.test_patterns(virtual_host, &mut Matcher::new(name.as_bytes()))
+    }
+
+    fn test_patterns(&self, virtual_host: &str, matcher: &mut Matcher<'_>) -> PolicyMatches<'_> {
+        let mut matches = PolicyMatches {
+            matching: Vec::new(),
+            undecided: Vec::new(),
+        };
+        for IndexedPattern { index, pattern } in
+            self.patterns.get(virtual_host).into_iter().flatten()
+        {
+            match pattern.as_ref().map(|pattern| matcher.test(pattern)) {
+                Some(Verdict::NoMatch) => {}
+                Some(Verdict::Match) => matches.matching.extend(self.policies.get(*index)),
+                Some(Verdict::Undecided) | None => {
+                    matches.undecided.extend(self.policies.get(*index))
                 }
-                Step::Policy(policy) => {
-                    policy_count += 1;
-                    if let Err(refusal) = policies.add(policy) {
-                        ignored_policies.push(format!("{label}: {}", refusal.text));
-                    }
-                }
-                Step::Queue {
-                    declare: declaration,
-                    written_arguments,
-                    written_type,
-                } => {
-                    let takes_default = declaration.durable && !declaration.auto_delete;
-                    let argument = declaration.arguments.get_str("x-queue-type");
-                    let queue_type = argument
-                        .or(written_type.as_deref())
-                        .or(default_type.as_deref().filter(|_| takes_default))
-                        .unwrap_or("classic");
-                    queues.push(ExportedQueue {
-                        virtual_host: host,
-                        policy: policies.merged(&declaration.queue, queue_type),
-                        queue_type: queue_type.to_owned(),
-                        declaration,
-                        written_arguments,
-                        written_type,
-                    });
-                }
-                Step::Exchange(declaration) => exchanges.push(ExportedExchange {
-                    virtual_host: host,
-                    declaration,
-                }),
-                Step::BindExchange(bind) => bindings.push(ExportedBinding {
-                    virtual_host: host,
-                    source: bind.source.to_string(),
-                    destination: bind.destination.to_string(),
-                    is_to_queue: false,
-                    routing_key: bind.routing_key.to_string(),
-                }),
-                Step::BindQueue(bind) => bindings.push(ExportedBinding {
-                    virtual_host: host,
-                    source: bind.exchange.to_string(),
-                    destination: bind.queue.to_string(),
-                    is_to_queue: true,
-                    routing_key: bind.routing_key.to_string(),
-                }),
             }
         }
+        matches
+    }
+}
 
-        let mut seen = BTreeSet::new();
-        let mut policies = file.policies;
+/// An export while it is read.
+struct ExportReader {
+    export: Export,
+    /// The policies that the in-memory broker accepts, by virtual host.
+    hosts: HashMap<String, Policies>,
+    /// The labels of the policies that are already listed as undecided.
+    undecided: HashSet<String>,
+    work: MatchingWork,
+}
+
+impl ExportReader {
+    fn new(ignored_policies: Vec<String>) -> Self {
+        let export = Export {
+            queues: Vec::new(),
+            ignored_policies,
+            policies: Vec::new(),
+            exchanges: Vec::new(),
+            bindings: Vec::new(),
+            default_queue_types: BTreeMap::new(),
+            patterns: HashMap::new(),
+        };
+        Self {
+            export,
+            hosts: HashMap::new(),
+            undecided: HashSet::new(),
+            work: MatchingWork::default(),
+        }
+    }
+
+    fn add_policies(&mut self, mut policies: Vec<(ExportedPolicy, Option<Pattern>)>) {
+        // Of the policies with the same identity, the last one stays.
+        let mut seen = HashSet::new();
         policies.reverse();
-        policies.retain(|policy| {
+        policies.retain(|(policy, _)| {
             seen.insert((
                 policy.virtual_host.clone(),
                 policy.name.clone(),
                 policy.is_operator_policy,
             ))
         });
-        policies.reverse();
-        let default_queue_types = hosts
-            .into_iter()
-            .filter_map(|(host, (default_type, _))| Some((host, default_type?)))
-            .collect();
-        Ok(Self {
-            queues,
-            ignored_policies,
-            policies,
-            exchanges,
-            bindings,
-            default_queue_types,
-        })
+
+        for (index, (policy, pattern)) in policies.into_iter().rev().enumerate() {
+            let patterns = self.export.patterns.entry(policy.virtual_host.clone());
+            patterns
+                .or_default()
+                .push(IndexedPattern { index, pattern });
+            self.export.policies.push(policy);
+        }
     }
 
-    /// The policies of a virtual host whose pattern matches the name of a queue or exchange. It does
-    /// not look at their `apply-to`, keys or values.
-    #[must_use]
-    pub fn policies_matching(&self, virtual_host: &str, name: &str) -> PolicyMatches<'_> {
-        let (mut matching, mut undecided) = (Vec::new(), Vec::new());
-        for policy in self
-            .policies
-            .iter()
-            .filter(|policy| policy.virtual_host == virtual_host)
-        {
-            match Regex::new(&policy.pattern).map(|pattern| pattern.is_match(name)) {
-                Ok(true) => matching.push(policy),
-                Ok(false) => {}
-                Err(_) => undecided.push(policy),
+    fn add(&mut self, Item { host, label, step }: Item) -> Result<(), DefinitionsError> {
+        let export = &mut self.export;
+        match step {
+            Step::DefaultQueueType(name) => _ = export.default_queue_types.insert(host, name),
+            Step::Policy(policy) => {
+                if let Err(refusal) = self.hosts.entry(host).or_default().add(policy) {
+                    export
+                        .ignored_policies
+                        .push(format!("{label}: {}", refusal.text));
+                }
             }
+            Step::Queue {
+                declare,
+                written_arguments,
+                written_type,
+            } => {
+                let default_type = export.default_queue_types.get(&host).map(String::as_str);
+                let takes_default = declare.durable && !declare.auto_delete;
+                let argument = declare.arguments.get_str("x-queue-type");
+                let queue_type = argument
+                    .or(written_type.as_deref())
+                    .or(default_type.filter(|_| takes_default))
+                    .unwrap_or("classic")
+                    .to_owned();
+                let policy = self.policy_of(&host, &label, &declare.queue, &queue_type)?;
+                self.export.queues.push(ExportedQueue {
+                    virtual_host: host,
+                    declaration: declare,
+                    queue_type,
+                    policy,
+                    written_arguments,
+                    written_type,
+                });
+            }
+            Step::Exchange(declaration) => export.exchanges.push(ExportedExchange {
+                virtual_host: host,
+                declaration,
+            }),
+            Step::BindExchange(bind) => export.bindings.push(ExportedBinding {
+                virtual_host: host,
+                source: bind.source.to_string(),
+                destination: bind.destination.to_string(),
+                is_to_queue: false,
+                routing_key: bind.routing_key.to_string(),
+            }),
+            Step::BindQueue(bind) => export.bindings.push(ExportedBinding {
+                virtual_host: host,
+                source: bind.exchange.to_string(),
+                destination: bind.queue.to_string(),
+                is_to_queue: true,
+                routing_key: bind.routing_key.to_string(),
+            }),
         }
-        PolicyMatches {
-            matching,
-            undecided,
-        }
+        Ok(())
+    }
+
+    /// What the policies of a queue set together.
+    fn policy_of(
+        &mut self,
+        host: &str,
+        label: &str,
+        name: &ShortStr<'_>,
+        queue_type: &str,
+    ) -> Result<Table<'static>, DefinitionsError> {
+        // A caller may ask `policies_matching` about each queue, so the limit covers that work too.
+        let mut matcher = Matcher::new(name.as_bytes());
+        let undecided = self
+            .export
+            .test_patterns(host, &mut matcher)
+            .undecided
+            .len();
+        let all_steps = matcher.steps() + undecided as u64;
+
+        let Some(policies) = self.hosts.get_mut(host) else {
+            return self.work.add(label, all_steps).map(|()| Table::EMPTY);
+        };
+        let merged = policies.merged(name, queue_type);
+        self.work.add(label, all_steps.max(policies.take_steps()))?;
+        Ok(merged.unwrap_or_else(|undecided| {
+            let policy = format!("{} {:?} in {host:?}", undecided.sort(), undecided.policy);
+            if self.undecided.insert(policy.clone()) {
+                let line =
+                    format!("{policy}: it takes too long to match its pattern against {label}");
+                self.export.ignored_policies.push(line);
+            }
+            Table::EMPTY
+        }))
     }
 }

@@ -9,7 +9,7 @@ use super::super::access::Users;
 use super::super::builder::Builder;
 use super::super::hashes::Hashing;
 use super::{Definitions, DefinitionsError, Item, Step};
-use crate::json::{FromJson as _, Object};
+use crate::json::{FromJson as _, Object, printable};
 
 type Read = fn(&mut Reader<'_>, Object) -> Result<(), String>;
 
@@ -51,6 +51,8 @@ pub(super) struct Reader<'b> {
     chosen: Option<&'b str>,
     /// The virtual hosts that the file has named so far. If it is one, items without `vhost` belong to it.
     named: BTreeSet<String>,
+    /// The first item whose pattern is too large. Reading ends after it.
+    pub(super) too_large: Option<String>,
 }
 
 pub(in super::super) fn read(
@@ -71,6 +73,7 @@ pub(in super::super) fn read(
         hashing: default_hashing(version.unwrap_or_default()),
         chosen,
         named: BTreeSet::new(),
+        too_large: None,
     };
     let mut lists = Vec::new();
     for (key, read) in LISTS {
@@ -85,8 +88,13 @@ pub(in super::super) fn read(
     } else if is_whole && chosen.is_some() {
         return Err(DefinitionsError::WholeNode);
     }
+    let original: Option<ShortStr<'_>> = file
+        .get("original_vhost_name")
+        .map_err(DefinitionsError::Malformed)?;
+    reader.named.extend(original.map(|name| name.to_string()));
+    reader.lists(lists)?;
     reader
-        .file(file, lists, is_whole)
+        .rest(file, is_whole)
         .map_err(DefinitionsError::Malformed)?;
     *hosts = reader.hosts.into_iter().collect();
     Ok(())
@@ -130,21 +138,23 @@ fn decode(bytes: &[u8]) -> Option<Cow<'_, str>> {
 }
 
 impl Reader<'_> {
-    fn file(
-        &mut self,
-        mut file: Object,
-        lists: Vec<(&str, Read, Array<'_>)>,
-        is_whole: bool,
-    ) -> Result<(), String> {
-        let original: Option<ShortStr<'_>> = file.get("original_vhost_name")?;
-        self.named.extend(original.map(|name| name.to_string()));
+    fn lists(&mut self, lists: Vec<(&str, Read, Array<'_>)>) -> Result<(), DefinitionsError> {
         for (key, read, list) in lists {
             for (index, item) in list.iter().enumerate() {
-                let item = Table::from_json(item.into_owned());
-                let item = item.ok_or_else(|| format!("`{key}[{index}]` must be an object"))?;
-                read(self, Object::new(format!("{key}[{index}]."), &item))?;
+                Table::from_json(item.into_owned())
+                    .ok_or_else(|| format!("`{key}[{index}]` must be an object"))
+                    .and_then(|item| read(self, Object::new(format!("{key}[{index}]."), &item)))
+                    .map_err(DefinitionsError::Malformed)?;
+                if let Some(label) = &self.too_large {
+                    return Err(DefinitionsError::PatternTooLarge(printable(label)));
+                }
             }
         }
+        Ok(())
+    }
+
+    /// Reads the keys beside the lists.
+    fn rest(&mut self, mut file: Object, is_whole: bool) -> Result<(), String> {
         // The export of a single virtual host has the settings of that host at the top.
         if let Some(name) = self.home().filter(|_| !is_whole) {
             self.host_settings(name, &mut file)?;

@@ -5,12 +5,14 @@ mod export;
 mod file;
 mod topology;
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use amqp_codec::{Table, exchange, queue, short};
 
 use super::access::Access;
 use super::host::{Client, ConnectionId, Policy};
+use super::pattern::{Compiler, FILE_STEPS_MAX, Pattern};
 use super::refusal::Refusal;
 use super::server::Shared;
 use crate::json::printable;
@@ -43,6 +45,21 @@ pub enum DefinitionsError {
         "the definitions list their own virtual hosts, so they cannot be loaded into another one"
     )]
     WholeNode,
+    /// The regular expression of a policy or a permission is too large, alone or together with
+    /// those before it. The text names the policy or the permissions. The crate's documentation
+    /// lists the limits.
+    #[error(
+        "{0}: the pattern is too large: one may have 128 KiB and compile to 4 MiB, \
+         and all together may take 256 MiB"
+    )]
+    PatternTooLarge(String),
+    /// Matching the policies against all queues and exchanges exceeds the limit on that work. The
+    /// text names the queue or exchange that took the most.
+    #[error(
+        "matching the policies takes too long, most of all for {0}: \
+         simplify their patterns, or begin them with `^` and a literal text"
+    )]
+    MatchingTooSlow(String),
     /// The broker cannot honour these parts of the definitions. Each is one line that names the part and the reason.
     #[error("the broker cannot honour these definitions:{}", lines(.0))]
     NotHonoured(Vec<String>),
@@ -63,7 +80,11 @@ pub(super) struct Definitions {
     not_honoured: Vec<String>,
     /// Those lines of `not_honoured` that stand for a whole policy.
     ignored_policies: Vec<String>,
-    policies: Vec<ExportedPolicy>,
+    /// Every policy, with its pattern if that is supported.
+    policies: Vec<(ExportedPolicy, Option<Pattern>)>,
+    patterns: Compiler,
+    /// An export has no users, so it need not compile their patterns.
+    skips_permissions: bool,
 }
 
 #[derive(Clone)]
@@ -107,18 +128,67 @@ impl Definitions {
     }
 
     /// Declares all that the broker accepts. Returns the rest.
-    pub(super) fn apply(mut self, broker: &Shared) -> Vec<String> {
-        let client = Client::new(ConnectionId::NONE, Access::everything());
+    pub(super) fn apply(mut self, broker: &Shared) -> Result<Vec<String>, DefinitionsError> {
         let mut items = std::mem::take(&mut self.items);
         items.sort_by_key(|item| item.step.rank());
+        let topology = items.split_off(items.partition_point(|item| item.step.rank() == 0));
+        let mut work = MatchingWork::default();
+        self.take_all(items, broker, &mut work)?;
+
+        for (name, host) in BTreeMap::from_iter(&broker.hosts) {
+            let label = format!("virtual host {name:?}");
+            for refusal in host.with(|host, _| host.apply_policies_to_exchanges()) {
+                self.leave_out(&label, &refusal.text);
+            }
+            work.add(&label, host.with(|host, _| host.take_matching_steps()))?;
+        }
+
+        self.take_all(topology, broker, &mut work)?;
+        Ok(self.not_honoured)
+    }
+
+    fn take_all(
+        &mut self,
+        items: Vec<Item>,
+        broker: &Shared,
+        work: &mut MatchingWork,
+    ) -> Result<(), DefinitionsError> {
+        let client = Client::new(ConnectionId::NONE, Access::everything());
         for Item { host, label, step } in items {
             match take(step, &label, broker, &host, &client) {
                 Ok(keys) if keys.is_empty() => {}
                 Ok(keys) => self.leave_out(&label, &format!("unsupported keys: {keys:?}")),
                 Err(refusal) => self.leave_out(&label, &refusal.text),
             }
+            if let Some(host) = broker.hosts.get(&host) {
+                work.add(&label, host.with(|host, _| host.take_matching_steps()))?;
+            }
         }
-        self.not_honoured
+        Ok(())
+    }
+}
+
+/// Bounds the work of matching policies against all names of the definitions.
+#[derive(Default)]
+struct MatchingWork {
+    steps: u64,
+    costliest_steps: u64,
+    costliest_label: String,
+}
+
+impl MatchingWork {
+    fn add(&mut self, label: &str, steps: u64) -> Result<(), DefinitionsError> {
+        if steps > self.costliest_steps {
+            self.costliest_steps = steps;
+            self.costliest_label = printable(label);
+        }
+        self.steps = self.steps.saturating_add(steps);
+        match self.steps {
+            ..=FILE_STEPS_MAX => Ok(()),
+            _ => Err(DefinitionsError::MatchingTooSlow(
+                self.costliest_label.clone(),
+            )),
+        }
     }
 }
 

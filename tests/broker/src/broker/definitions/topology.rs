@@ -1,9 +1,9 @@
 //! Policies, exchanges, queues and bindings.
 
 use amqp_codec::{ShortStr, Table, exchange, queue};
-use regex_lite::Regex;
 
 use super::super::host::Policy;
+use super::super::pattern::PatternError;
 use super::file::{Reader, ignore};
 use super::{ExportedPolicy, Step, warn};
 use crate::json::{Object, whole};
@@ -43,37 +43,39 @@ impl Reader<'_> {
         mut item: Object,
         is_operator_policy: bool,
     ) -> Result<(), String> {
-        let pattern: String = item.need("pattern")?;
-        let apply_to: String = item.get("apply-to")?.unwrap_or_else(|| "all".to_owned());
-        let priority = item.get("priority")?.unwrap_or(0);
-        let definition = with_integers(&item.need("definition")?);
-        self.finish(label, item);
-        self.definitions.policies.push(ExportedPolicy {
-            virtual_host: host.clone(),
+        let written = ExportedPolicy {
+            virtual_host: host,
             name: name.to_string(),
-            pattern: pattern.clone(),
-            apply_to: apply_to.clone(),
-            priority,
-            definition: definition.clone(),
+            pattern: item.need("pattern")?,
+            apply_to: item.get("apply-to")?.unwrap_or_else(|| "all".to_owned()),
+            priority: item.get("priority")?.unwrap_or(0),
+            definition: with_integers(&item.need("definition")?),
             is_operator_policy,
-        });
-        let pattern = Regex::new(&pattern).inspect_err(|error| {
-            let reason = format!("the pattern is not supported: {error}");
-            self.definitions.leave_out(label, &reason);
-            let line = format!("{label}: {reason}");
-            self.definitions.ignored_policies.push(line);
-        });
-        if let Ok(pattern) = pattern {
-            let policy = Policy {
-                name: name.to_string(),
-                pattern,
-                apply_to,
-                priority,
-                definition,
-                is_operators: is_operator_policy,
-            };
-            self.add(&host, label, Step::Policy(policy));
+        };
+        self.finish(label, item);
+
+        let pattern = self.definitions.patterns.policy(&written.pattern);
+        match &pattern {
+            Ok(pattern) => {
+                let policy = Policy {
+                    name: written.name.clone(),
+                    pattern: pattern.clone(),
+                    apply_to: written.apply_to.clone(),
+                    priority: written.priority,
+                    definition: written.definition.clone(),
+                    is_operators: is_operator_policy,
+                };
+                self.add(&written.virtual_host, label, Step::Policy(policy));
+            }
+            Err(PatternError::Unsupported(cause)) => {
+                let reason = format!("the pattern is not supported: {cause}");
+                self.definitions.leave_out(label, &reason);
+                let line = format!("{label}: {reason}");
+                self.definitions.ignored_policies.push(line);
+            }
+            Err(PatternError::TooLarge) => self.too_large = Some(label.to_owned()),
         }
+        self.definitions.policies.push((written, pattern.ok()));
         Ok(())
     }
 

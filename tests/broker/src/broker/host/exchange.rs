@@ -19,6 +19,8 @@ pub(super) struct Exchange {
     pub(super) internal: bool,
     /// The exchange for messages that no binding matches.
     pub(super) alternate: Option<Name>,
+    /// The same from a policy. The argument wins over it.
+    pub(super) policy_alternate: Option<Name>,
     pub(super) bindings: Bindings,
     pub(super) memory: Gauge,
 }
@@ -72,6 +74,7 @@ impl Exchange {
             auto_delete: false,
             internal,
             alternate: None,
+            policy_alternate: None,
             bindings: Bindings::default(),
             memory: Gauge::default(),
         }
@@ -109,6 +112,7 @@ impl Exchange {
             auto_delete: declare.auto_delete,
             internal: declare.internal,
             alternate,
+            policy_alternate: None,
             bindings: Bindings::default(),
             memory: Gauge::default(),
         })

@@ -144,10 +144,15 @@ impl<S: Subscriber> VirtualHost<S> {
         }
     }
 
-    /// Adds a policy for the queues that are declared from now on, and for all exchanges. Returns the keys that have no
-    /// effect here.
+    /// Adds a policy for the queues and exchanges that are declared from now on. Returns the keys
+    /// that have no effect here.
     pub(crate) fn add_policy(&mut self, policy: Policy) -> Result<Vec<String>, Refusal> {
         self.policies.add(policy)
+    }
+
+    /// The work of matching policies since the last call.
+    pub(crate) fn take_matching_steps(&mut self) -> u64 {
+        self.policies.take_steps()
     }
 
     /// Sets the type of the queues that are declared without one.

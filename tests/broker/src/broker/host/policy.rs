@@ -1,8 +1,10 @@
 //! Policies: settings that an operator gives to all queues or exchanges with matching names.
 
-use amqp_codec::{ShortStr, Table, Value};
-use regex_lite::Regex;
+use std::collections::{BTreeMap, HashMap};
 
+use amqp_codec::{ShortStr, Table, Value};
+
+use super::super::pattern::{FILE_STEPS_MAX, Matcher, Pattern, Verdict};
 use super::super::refusal::Refusal;
 use super::arguments::age;
 use super::rules::{Rules, Version};
@@ -11,7 +13,7 @@ use super::rules::{Rules, Version};
 #[derive(Debug, Clone)]
 pub(crate) struct Policy {
     pub(crate) name: String,
-    pub(crate) pattern: Regex,
+    pub(crate) pattern: Pattern,
     pub(crate) apply_to: String,
     pub(crate) priority: i64,
     pub(crate) definition: Table<'static>,
@@ -67,7 +69,55 @@ fn fits(key: &str, value: &Value<'_>) -> Option<bool> {
 
 /// The policies of a virtual host.
 #[derive(Debug, Default)]
-pub(crate) struct Policies(Vec<Policy>);
+pub(crate) struct Policies {
+    users: Ranking,
+    operators: Ranking,
+    /// Whether a policy sets `alternate-exchange`.
+    has_alternates: bool,
+    /// The work of matching since [`take_steps`](Self::take_steps).
+    steps: u64,
+}
+
+/// The policies of one sort.
+#[derive(Debug, Default)]
+struct Ranking {
+    policies: BTreeMap<Rank, Policy>,
+    ranks: HashMap<String, Rank>,
+    added: u64,
+}
+
+/// Of the matching policies of a sort, only the one with the highest rank counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    priority: i64,
+    position: u64,
+}
+
+/// A policy would count if its pattern matched, and that match exceeded its bound.
+#[derive(Debug)]
+pub(crate) struct Undecided {
+    pub(crate) policy: String,
+    is_operators: bool,
+}
+
+impl Undecided {
+    pub(crate) fn sort(&self) -> &'static str {
+        if self.is_operators {
+            "operator policy"
+        } else {
+            "policy"
+        }
+    }
+
+    /// `kind` is `queue` or `exchange`.
+    pub(super) fn refusal(&self, kind: &str, name: &ShortStr<'_>) -> Refusal {
+        Refusal::precondition(format!(
+            "it takes too long to match the pattern of {} '{}' against {kind} '{name}'",
+            self.sort(),
+            self.policy
+        ))
+    }
+}
 
 /// The definitions that apply to one queue or exchange.
 #[derive(Debug, Clone, Copy, Default)]
@@ -99,13 +149,23 @@ impl Policies {
                 None => unknown.push(key),
             }
         }
-        self.0
-            .retain(|old| (&old.name, old.is_operators) != (&policy.name, policy.is_operators));
-        self.0.push(policy);
+        self.has_alternates |= policy.definition.contains_key("alternate-exchange");
+        match policy.is_operators {
+            true => self.operators.add(policy),
+            false => self.users.add(policy),
+        }
         Ok(unknown)
     }
 
-    pub(super) fn of_queue(&self, name: &ShortStr<'_>, rules: &Rules) -> Applied<'_> {
+    pub(crate) fn take_steps(&mut self) -> u64 {
+        std::mem::take(&mut self.steps)
+    }
+
+    pub(super) fn of_queue(
+        &mut self,
+        name: &ShortStr<'_>,
+        rules: &Rules,
+    ) -> Result<Applied<'_>, Undecided> {
         self.applied(name, |policy| {
             let is_foreign = |key: &&str| policy.definition.contains_key(key);
             ["all", "queues", rules.in_policies].contains(&&*policy.apply_to)
@@ -114,10 +174,24 @@ impl Policies {
     }
 
     /// What the policies of a queue set together in RabbitMQ 4.0. An unknown type has none.
-    pub(crate) fn merged(&self, name: &ShortStr<'_>, queue_type: &str) -> Table<'static> {
+    pub(crate) fn merged(
+        &mut self,
+        name: &ShortStr<'_>,
+        queue_type: &str,
+    ) -> Result<Table<'static>, Undecided> {
         let mut types = Version::V4_0.queue_types().iter();
-        let rules = types.find(|rules| rules.name == queue_type);
-        let applied = rules.map_or_else(Applied::default, |rules| self.of_queue(name, rules));
+        let Some(rules) = types.find(|rules| rules.name == queue_type) else {
+            return Ok(Table::EMPTY);
+        };
+        let applied = self.of_queue(name, rules)?;
+        let definitions = applied.users.into_iter().chain(applied.operators);
+        if definitions
+            .map(reading_steps)
+            .any(|steps| steps > FILE_STEPS_MAX)
+        {
+            // These steps are counted, so the whole file is refused.
+            return Ok(Table::EMPTY);
+        }
 
         let mut merged = Table::EMPTY;
         for (key, value) in applied.users.into_iter().chain(applied.operators).flatten() {
@@ -126,30 +200,89 @@ impl Policies {
             merged.remove(&key);
             merged.extend([(key.clone(), lowest.map_or(value, Value::from))]);
         }
-        merged
+        Ok(merged)
     }
 
-    pub(super) fn of_exchange(&self, name: &ShortStr<'_>) -> Applied<'_> {
-        self.applied(name, |policy| {
+    /// The alternate exchange that policies give to an exchange.
+    pub(super) fn alternate(
+        &mut self,
+        name: &ShortStr<'_>,
+    ) -> Result<Option<ShortStr<'static>>, Undecided> {
+        // No other key has an effect on exchanges, so without this key no match can matter.
+        if !self.has_alternates {
+            return Ok(None);
+        }
+        let applied = self.applied(name, |policy| {
             matches!(&*policy.apply_to, "all" | "exchanges")
+        })?;
+        let alternate = applied.text("alternate-exchange");
+        Ok(alternate.and_then(|alternate| alternate.to_owned().try_into().ok()))
+    }
+
+    fn applied(
+        &mut self,
+        name: &ShortStr<'_>,
+        applies: impl Fn(&Policy) -> bool,
+    ) -> Result<Applied<'_>, Undecided> {
+        if self.users.policies.is_empty() && self.operators.policies.is_empty() {
+            return Ok(Applied::default());
+        }
+        let mut matcher = Matcher::new(name.as_bytes());
+        let [users, operators] = [&self.users, &self.operators]
+            .map(|sort| sort.best(&mut matcher, &applies, &mut self.steps));
+        self.steps = self.steps.saturating_add(matcher.steps());
+        Ok(Applied {
+            users: users?,
+            operators: operators?,
         })
     }
+}
 
-    /// Of the matching policies of each sort, only the one with the highest priority counts.
-    fn applied(&self, name: &ShortStr<'_>, applies: impl Fn(&Policy) -> bool) -> Applied<'_> {
-        let name = name.to_string();
-        let best = |is_operators: bool| {
-            let sort = self.0.iter().filter(|it| it.is_operators == is_operators);
-            let matching = sort.filter(|it| applies(it) && it.pattern.is_match(&name));
-            matching
-                .max_by_key(|it| it.priority)
-                .map(|it| &it.definition)
+impl Ranking {
+    fn add(&mut self, policy: Policy) {
+        self.added += 1;
+        let rank = Rank {
+            priority: policy.priority,
+            position: self.added,
         };
-        Applied {
-            users: best(false),
-            operators: best(true),
+        if let Some(replaced) = self.ranks.insert(policy.name.clone(), rank) {
+            self.policies.remove(&replaced);
         }
+        self.policies.insert(rank, policy);
     }
+
+    /// The definition that counts. Adds the work of reading definitions to `steps`.
+    fn best(
+        &self,
+        matcher: &mut Matcher<'_>,
+        applies: impl Fn(&Policy) -> bool,
+        steps: &mut u64,
+    ) -> Result<Option<&Table<'static>>, Undecided> {
+        for policy in self.policies.values().rev() {
+            let verdict = matcher.test(&policy.pattern);
+            if verdict == Verdict::NoMatch {
+                continue;
+            }
+
+            *steps = steps.saturating_add(reading_steps(&policy.definition));
+            match verdict {
+                _ if !applies(policy) => {}
+                Verdict::Match => return Ok(Some(&policy.definition)),
+                Verdict::NoMatch | Verdict::Undecided => {
+                    return Err(Undecided {
+                        policy: policy.name.clone(),
+                        is_operators: policy.is_operators,
+                    });
+                }
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// The work of looking up each key of a definition. A lookup reads the whole table.
+fn reading_steps(definition: &Table<'_>) -> u64 {
+    definition.encoded_len() as u64 * (definition.len() as u64 + 1)
 }
 
 impl<'p> Applied<'p> {

@@ -142,14 +142,9 @@ impl<S: Subscriber> VirtualHost<S> {
 
     /// The exchange for messages that no binding of this one matches.
     fn alternate(&self, name: &Name) -> Option<Name> {
-        let declared = self
-            .exchanges
-            .get(name)
-            .filter(|_| !name.is_empty())?
-            .alternate
-            .clone();
-        let by_policy = || self.policies.of_exchange(name).text("alternate-exchange");
-        declared.or_else(|| by_policy()?.to_owned().try_into().ok())
+        let exchange = self.exchanges.get(name)?;
+        let alternate = exchange.alternate.as_ref();
+        alternate.or(exchange.policy_alternate.as_ref()).cloned()
     }
 
     /// Whether a mandatory message with this route is returned.

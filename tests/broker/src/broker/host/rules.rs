@@ -243,6 +243,9 @@ pub(super) struct Rules {
     /// The messages that one step drops for length are dead-lettered in reverse order.
     pub(super) reverses_drops: bool,
     pub(super) returns: Returns,
+    /// An `x-delivery-limit` that is no integer is compared with the count as it is. Otherwise it is
+    /// ignored.
+    pub(super) takes_any_delivery_limit: bool,
     /// The ways to settle that count as a failure. A dead letter keeps its count.
     pub(super) failures: &'static [Settlement],
     pub(super) turns: Turns,
@@ -366,6 +369,7 @@ const CLASSIC_4_0: Rules = Rules {
     ],
     consumer_arguments: &["x-priority"],
     ignores_other_arguments: false,
+    takes_any_delivery_limit: false,
     foreign_keys: &[
         "max-age", "stream-max-segment-size-bytes", "initial-cluster-size", "delivery-limit", "dead-letter-strategy",
         "max-in-memory-length", "max-in-memory-bytes", "target-group-size",
@@ -419,6 +423,7 @@ const QUORUM_4_0: Rules = Rules {
     weighs_properties: false,
     reverses_drops: true,
     returns: Returns::AllCount,
+    takes_any_delivery_limit: true,
     failures: &[Settlement::Dropped, Settlement::Rejected, Settlement::Abandoned],
     turns: Turns::Quorum { after_requeue: false },
     timeout: Timeout::ClosesChannel,
@@ -443,6 +448,7 @@ const QUORUM_4_3: Rules = Rules {
     weighs_properties: true,
     reverses_drops: false,
     returns: Returns::FailuresCount,
+    takes_any_delivery_limit: false,
     failures: CLASSIC_4_3.failures,
     turns: Turns::Quorum { after_requeue: true },
     timeout: Timeout::CancelsConsumer,
@@ -472,6 +478,7 @@ const STREAM_4_0: Rules = Rules {
     weighs_properties: true,
     reverses_drops: false,
     returns: Returns::Ignored,
+    takes_any_delivery_limit: false,
     failures: &[],
     turns: Turns::Classic,
     timeout: Timeout::ClosesChannel,

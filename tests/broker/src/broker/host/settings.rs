@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use amqp_codec::{Table, queue};
+use amqp_codec::{Table, Value, queue};
 
 use super::arguments::age;
 use super::name::Name;
@@ -130,6 +130,22 @@ impl Sources<'_> {
         })
     }
 
+    fn delivery_limit(&self) -> Option<u64> {
+        let other = match self.arguments.get("x-delivery-limit") {
+            _ if !self.rules.takes_any_delivery_limit => None,
+            Some(Value::F64(limit)) => Some(limit.floor() as i64),
+            Some(Value::F32(limit)) => Some(limit.floor() as i64),
+            // In Erlang, every number is less than a string.
+            Some(Value::LongStr(_)) => Some(i64::MAX),
+            _ => None,
+        };
+        let mut limits = self.numbers("x-delivery-limit").chain(other).peekable();
+        match limits.peek() {
+            None => (self.rules.returns != Returns::ToPlace).then_some(DELIVERY_LIMIT),
+            Some(_) => limits.filter_map(|limit| limit.try_into().ok()).min(),
+        }
+    }
+
     fn retry(&self) -> Option<Retry> {
         let time = |key| self.time(key).filter(|time| !time.is_zero());
         let (when, step) = (
@@ -159,10 +175,6 @@ impl Settings {
             policy,
         };
         let overflow = sources.overflow();
-        let delivery_limit = match sources.numbers("x-delivery-limit").next() {
-            None => (rules.returns != Returns::ToPlace).then_some(DELIVERY_LIMIT),
-            Some(_) => sources.number("x-delivery-limit"),
-        };
         let max_priority = arguments
             .get_u64("x-max-priority")
             .filter(|_| rules.heeds("x-max-priority"))
@@ -183,7 +195,7 @@ impl Settings {
             max_priority: max_priority.try_into().unwrap_or(u8::MAX),
             single_active: arguments.get_bool("x-single-active-consumer") == Some(true)
                 && rules.heeds("x-single-active-consumer"),
-            delivery_limit,
+            delivery_limit: sources.delivery_limit(),
             consumer_timeout: sources
                 .time("x-consumer-timeout")
                 .unwrap_or(CONSUMER_TIMEOUT),

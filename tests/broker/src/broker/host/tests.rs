@@ -9,6 +9,7 @@ use amqp_codec::basic::{Consume, Properties};
 use amqp_codec::{ShortStr, Table, Value, exchange, queue, short, table};
 
 use super::super::access::Access;
+use super::super::pattern::Compiler;
 use super::*;
 use crate::protocol::{ChannelId, Delivered};
 
@@ -565,7 +566,7 @@ fn policies_and_arguments_meet_as_on_rabbitmq() {
         let (name, apply_to, pattern) = (
             name.into(),
             apply_to.into(),
-            "^(amq.direct|[a-c])$".parse().unwrap(),
+            Compiler::default().policy("^(amq.direct|[a-c])$").unwrap(),
         );
         let policy = Policy {
             name,
@@ -577,6 +578,7 @@ fn policies_and_arguments_meet_as_on_rabbitmq() {
         };
         assert_eq!(world.host.add_policy(policy), Ok(vec![]));
     }
+    assert_eq!(world.host.apply_policies_to_exchanges(), []);
     let quorum = table! { "x-queue-type" => "quorum", "x-max-length" => 9, "x-overflow" => "reject-publish" };
     for (name, arguments, kept) in [
         ("a", table! {}, "1234"),

@@ -1,0 +1,177 @@
+//! The policies of a definitions file, and the limits on its patterns.
+
+use amqp_broker::{Broker, DefinitionsError, Export, ExportedPolicy};
+use amqp_client::codec::{Table, Value as Field, table};
+use serde_json::{Value, json};
+
+/// It backtracks without end on a name that has many `a` and then another letter.
+const ENDLESS: &str = "^(a|(?=a)a)+$";
+
+fn policy(name: &str, pattern: &str, priority: i64) -> Value {
+    json!({"name": name, "pattern": pattern, "priority": priority, "definition": {"max-length": priority}})
+}
+
+fn names<'e>(policies: impl IntoIterator<Item = &'e ExportedPolicy>) -> Vec<&'e str> {
+    policies.into_iter().map(|policy| &*policy.name).collect()
+}
+
+#[test]
+fn an_export_has_what_the_file_says() {
+    let file = json!({
+        "vhosts": [{"name": "/", "default_queue_type": "quorum"}],
+        "parameters": [{"component": "operator_policy", "name": "twice", "value": {"pattern": "^x", "definition": {}}}],
+        "policies": [
+            policy("twice", "^old", 1),
+            {"name": "invalid", "pattern": "", "apply-to": "exchanges", "definition": {"overflow": 1}},
+            policy("twice", r"^(?!amq\.)", 2),
+            policy("recursive", "(a)(?1)", 3),
+        ],
+        "exchanges": [{"name": "later", "type": "x-delayed-message"}],
+        "queues": [{"name": "q", "type": "classic", "arguments": {"x-expires": 1.8e6}}],
+        "bindings": [
+            {"source": "later", "destination": "q", "destination_type": "queue", "routing_key": "#"},
+            {"source": "amq.topic", "destination": "later", "destination_type": "exchange"},
+        ],
+    });
+    let export = Export::read(file.to_string()).unwrap();
+
+    assert_eq!(
+        names(&export.policies),
+        ["twice", "invalid", "twice", "recursive"]
+    );
+    assert!(export.policies[0].is_operator_policy);
+    let matches = export.policies_matching("/", "q");
+    assert_eq!(names(matches.matching), ["invalid", "twice"]);
+    assert_eq!(names(matches.undecided), ["recursive"]);
+    assert!(export.policies_matching("other", "q").matching.is_empty());
+
+    let queue = &export.queues[0];
+    assert_eq!(queue.policy.get_i64("max-length"), Some(2));
+    assert_eq!(queue.written_type.as_deref(), Some("classic"));
+    assert_eq!(
+        queue.written_arguments,
+        table! { "x-expires" => Field::F64(1.8e6) }
+    );
+    assert_eq!(export.default_queue_types["/"], "quorum");
+    assert_eq!(export.exchanges[0].declaration.kind, "x-delayed-message");
+    let bindings = export.bindings.iter().map(|binding| {
+        (
+            &*binding.source,
+            &*binding.destination,
+            binding.is_to_queue,
+            &*binding.routing_key,
+        )
+    });
+    assert!(bindings.eq([("later", "q", true, "#"), ("amq.topic", "later", false, "")]));
+}
+
+#[test]
+fn thousands_of_policies_all_apply() {
+    let pattern = |number| match number % 3 {
+        0 => format!(r"^svc-{number}\."),
+        1 => format!(r"^(svc|job)-{number}\.q$"),
+        _ => format!(r"^(?!amq\.)svc-{number}\."),
+    };
+    let policies = (0..2500).map(|number| policy(&number.to_string(), &pattern(number), number));
+    let numbers = [0, 1, 2, 2497, 2498, 2499];
+    let queues = numbers.map(|number| json!({"name": format!("svc-{number}.q")}));
+    let file = json!({"policies": Vec::from_iter(policies), "queues": queues});
+
+    let export = Export::read(file.to_string()).unwrap();
+    let lengths = export
+        .queues
+        .iter()
+        .map(|queue| queue.policy.get_i64("max-length"));
+    assert!(lengths.eq(numbers.map(Some)));
+}
+
+#[test]
+fn a_long_list_of_names_is_within_the_limits() {
+    let names = Vec::from_iter((0..1000).map(|number| format!("{number}-{}", "x".repeat(40))));
+    let pattern = format!("^({})$", names.join("|"));
+    let queues = names.iter().take(200).map(|name| json!({"name": name}));
+    let file = json!({"policies": [policy("p", &pattern, 1)], "queues": Vec::from_iter(queues)});
+    let export = Export::read(file.to_string()).unwrap();
+    assert!(export.queues.iter().all(|queue| !queue.policy.is_empty()));
+}
+
+#[tokio::test]
+async fn an_undecided_match_is_not_taken_for_no_match() {
+    let (hard, outranked) = (
+        format!("{}b", "a".repeat(40)),
+        format!("{}c", "a".repeat(40)),
+    );
+    let file = json!({
+        "policies": [
+            {"name": "low", "pattern": "", "definition": {"alternate-exchange": "amq.fanout"}},
+            policy("endless", ENDLESS, 2),
+            policy("high", "c$", 3),
+        ],
+        "exchanges": [{"name": hard, "type": "direct"}],
+        "queues": [{"name": hard}, {"name": outranked}],
+    });
+
+    let export = Export::read(file.to_string()).unwrap();
+    assert_eq!(
+        names(export.policies_matching("/", &hard).undecided),
+        ["endless"]
+    );
+    assert_eq!(export.queues[0].policy, Table::EMPTY);
+    assert!(
+        export.ignored_policies[0].starts_with(r#"policy "endless" in "/": it takes too long"#)
+    );
+
+    let builder = Broker::builder().definitions(file.to_string()).unwrap();
+    let (broker, left_out) = builder.start_partial().await.unwrap();
+    let names_policy = |line: &String| line.contains("the pattern of policy 'endless'");
+    assert_eq!(
+        Vec::from_iter(left_out.iter().map(names_policy)),
+        [true, true]
+    );
+    assert!(!broker.queue(&hard).exists() && broker.queue(&outranked).exists());
+}
+
+#[test]
+fn patterns_that_are_too_large_are_refused() {
+    let many_groups = |number| format!("(a{{50}}){{50}}{}{number}", "(b)".repeat(100));
+    let look_ahead = |number| format!("(?!{number})(a{{300}}){{300}}");
+    for (patterns, as_policies, as_permissions) in [
+        (vec!["(a{500}){500}".to_owned(); 500], true, true),
+        (vec!["(?=(a{500}){500})".to_owned()], true, false),
+        (vec![format!("[{}]", "a".repeat(200_000))], true, true),
+        (Vec::from_iter((0..50).map(look_ahead)), true, false),
+        (Vec::from_iter((0..50).map(many_groups)), false, true),
+        (vec![many_groups(0); 50], false, false),
+    ] {
+        let policies = patterns.iter().map(|pattern| policy("p", pattern, 0));
+        let policies = json!({"policies": Vec::from_iter(policies)}).to_string();
+        let permissions = patterns
+            .iter()
+            .map(|pattern| json!({"user": "guest", "configure": "", "write": "", "read": pattern}));
+        let permissions = json!({"permissions": Vec::from_iter(permissions)}).to_string();
+        let refusal = |is_refused: bool, label: &str| {
+            is_refused.then(|| DefinitionsError::PatternTooLarge(label.to_owned()))
+        };
+
+        let expected = refusal(as_policies, r#"policy "p" in "/""#);
+        assert_eq!(Export::read(&policies).err(), expected);
+        assert_eq!(Broker::builder().definitions(&policies).err(), expected);
+        let expected = refusal(as_permissions, r#"permissions of "guest" in "/""#);
+        assert_eq!(Broker::builder().definitions(&permissions).err(), expected);
+        assert_eq!(Export::read(&permissions).err(), None);
+    }
+}
+
+#[tokio::test]
+async fn too_much_matching_is_refused() {
+    // Each match is charged for all states of the pattern, although it visits few.
+    let name = |number: u32| format!("{number:0>200}");
+    let queues = (0..100).map(|number| json!({"name": name(number)}));
+    let file = json!({"policies": [policy("p", r"^([a-z]{300}){300}", 0)], "queues": Vec::from_iter(queues)});
+    let expected = DefinitionsError::MatchingTooSlow(format!(r#"queue "{}" in "/""#, name(0)));
+
+    assert_eq!(Export::read(file.to_string()).unwrap_err(), expected);
+    let builder = Broker::builder().definitions(file.to_string()).unwrap();
+    let error = builder.start_partial().await.unwrap_err();
+    assert_eq!(error.downcast::<DefinitionsError>().unwrap(), expected);
+}
