@@ -17,6 +17,8 @@ mod validation;
 
 #[cfg(test)]
 mod fixtures;
+#[cfg(test)]
+mod on_rabbitmq;
 
 pub(crate) use policy_choice::Chosen;
 pub(crate) use queue_type::QueueType;

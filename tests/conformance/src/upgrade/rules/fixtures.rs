@@ -52,3 +52,30 @@ pub(super) fn value(json: &Json) -> Value<'static> {
         Json::Object(_) => Value::Table(table(json)),
     }
 }
+
+/// A definitions file. Each policy has the fields of an ordinary one, and `"operator": true` if it
+/// is an operator policy.
+pub(super) fn definitions(virtual_hosts: &[Json], policies: &[Json], queues: &[Json]) -> Json {
+    let (operator_policies, policies): (Vec<_>, Vec<_>) = policies
+        .iter()
+        .partition(|policy| policy["operator"] == true);
+    let parameters = operator_policies.iter().map(|policy| {
+        json!({
+            "component": "operator_policy",
+            "vhost": policy["vhost"],
+            "name": policy["name"],
+            "value": {
+                "pattern": policy["pattern"],
+                "apply-to": policy["apply-to"],
+                "priority": policy["priority"],
+                "definition": policy["definition"],
+            },
+        })
+    });
+    json!({
+        "vhosts": virtual_hosts,
+        "policies": policies,
+        "parameters": Vec::from_iter(parameters),
+        "queues": queues,
+    })
+}
