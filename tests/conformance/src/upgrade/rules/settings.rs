@@ -137,7 +137,8 @@ const CLASSIC_KEYS: [(&str, Winner); 7] = [
     ("dead-letter-routing-key", Winner::Argument),
 ];
 
-/// From `rabbit_stream_queue`.
+/// From `rabbit_stream_queue`. A stream that runs already does not take a new segment size from a
+/// policy; these are the rules for one that is declared under the policy.
 const STREAM_KEYS: [(&str, Winner); 3] = [
     ("max-length-bytes", Winner::Policy),
     ("max-age", Winner::Policy),

@@ -109,14 +109,22 @@ impl Generator {
                 value => definition.extend([(key.to_owned(), value.clone())]),
             }
         }
+
+        // From 4.0 an operator policy can have `queue-master-locator`, but the node has no rule to
+        // merge the key, and raises an exception if the queue's policy has it too.
+        let is_operator_policy = self.0.random_bool(0.4);
+        let pattern = match is_operator_policy && definition.contains_key("queue-master-locator") {
+            true => "^no-queue$",
+            false => self.pick(&PATTERNS),
+        };
         json!({
             "vhost": host,
             "name": format!("policy-{index}"),
-            "pattern": self.pick(&PATTERNS),
+            "pattern": pattern,
             "apply-to": self.pick(&APPLY_TO),
             "priority": self.0.random_range(-1..3),
             "definition": definition,
-            "operator": self.0.random_bool(0.4),
+            "operator": is_operator_policy,
         })
     }
 
