@@ -142,6 +142,17 @@ impl Connection {
         self.wire().send(bytes.to_vec()).await
     }
 
+    /// Sends the same frames so many times. Only the first time is recorded, which saves seconds.
+    pub(crate) async fn send_repeated(
+        &mut self,
+        bytes: &[u8],
+        times: usize,
+    ) -> Result<(), Failure> {
+        self.send_bytes(bytes).await?;
+        let copies = bytes.repeat(times.saturating_sub(1));
+        self.wire().send_unrecorded(&copies).await
+    }
+
     /// Sends a method.
     ///
     /// # Errors

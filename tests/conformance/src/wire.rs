@@ -98,6 +98,12 @@ impl Wire {
     pub(crate) async fn send(&mut self, bytes: impl Into<Bytes>) -> Result<(), Failure> {
         let bytes = bytes.into();
         self.record.sent(self.number, &bytes)?;
+        self.send_unrecorded(&bytes).await
+    }
+
+    /// Like [`send`](Self::send), but the transcript and the observer do not see these bytes. That
+    /// is for thousands of copies of what they have seen.
+    pub(crate) async fn send_unrecorded(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         self.sent += 1;
         let chopped = match self.chop {
             Chop::Nothing => false,
@@ -106,8 +112,8 @@ impl Wire {
             Chop::All => true,
         };
         let (first, rest) = match chopped {
-            true => pieces(&bytes, self.sent),
-            false => (&bytes[..], None),
+            true => pieces(bytes, self.sent),
+            false => (bytes, None),
         };
         let write = async {
             self.framed.stream.write_all(first).await?;

@@ -172,7 +172,7 @@ pub(super) async fn run(
 /// On any other pair of brokers, the same difference is news.
 fn have_known_bugs(pair: &Pair, compared: &[Compared]) -> bool {
     let series = format!("{}.", known::SERIES);
-    pair.with.is_none() && pair.like == Version::V4_3 && compared[0].name.starts_with(&series)
+    pair.with.is_none() && pair.like() == Version::V4_3 && compared[0].name.starts_with(&series)
 }
 
 /// Beside two live brokers, the one in memory only shows what to wait for, so it is made as like
@@ -182,7 +182,7 @@ fn memory_settings(pair: &Pair, live: &[Compared]) -> amqp_broker::Builder {
     let is_older = |broker: &Compared| older.iter().any(|old| broker.name.starts_with(old));
     let builder = amqp_broker::Broker::builder();
     match pair.with {
-        None => builder.version(pair.like),
+        None => pair.imitation(),
         Some(_) if live.iter().all(is_older) => builder.version(Version::V4_0),
         Some(_) => builder
             .version(Version::V4_3)

@@ -19,6 +19,8 @@ use crate::target::Target;
 /// The environment variable with the password for a URL of `--with` that has none.
 pub(super) const WITH_PASSWORD: &str = "AMQP_CONFORMANCE_WITH_PASSWORD";
 const ACCEPT_MAX_MIB: u64 = 1;
+/// The default of `channel_tx_message_max`, which came with RabbitMQ 4.3.6.
+const TRANSACTION_MESSAGES_MAX: usize = 10_000;
 
 #[derive(Debug, Args)]
 pub(super) struct Pair {
@@ -28,9 +30,10 @@ pub(super) struct Pair {
     /// it is that in the variable AMQP_CONFORMANCE_WITH_PASSWORD, or guest.
     #[arg(long, value_name = "URL", conflicts_with = "like")]
     pub(super) with: Option<String>,
-    /// What the broker in memory behaves like: RabbitMQ 4.0 or 4.3, lavinmq or robustmq.
-    #[arg(long, value_name = "VERSION", default_value = "4.3")]
-    pub(super) like: Version,
+    /// What the broker in memory behaves like: RabbitMQ 4.0 or 4.3, lavinmq or robustmq. The default
+    /// is 4.3.
+    #[arg(long, value_name = "VERSION")]
+    like: Option<Version>,
     /// A file with kinds of differences that do not fail the run, one on a line. # begins a remark.
     #[arg(long, value_name = "FILE", value_parser = file())]
     accept: Vec<PathBuf>,
@@ -41,7 +44,7 @@ pub(super) struct Pair {
     pub(super) files: ResultFiles,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, Serialize)]
 pub(super) struct Compared {
     pub(super) name: String,
     /// Without the password. The broker in memory has none.
@@ -56,6 +59,23 @@ impl std::fmt::Display for Compared {
 }
 
 impl Pair {
+    pub(super) fn like(&self) -> Version {
+        self.like.unwrap_or(Version::V4_3)
+    }
+
+    pub(super) fn names_second_broker(&self) -> bool {
+        self.with.is_some() || self.like.is_some()
+    }
+
+    /// The broker in memory that `--like` asks for.
+    pub(super) fn imitation(&self) -> Builder {
+        let builder = amqp_broker::Broker::builder().version(self.like());
+        match self.like() {
+            Version::V4_3 => builder.transaction_messages_max(TRANSACTION_MESSAGES_MAX),
+            _ => builder,
+        }
+    }
+
     pub(super) fn accepted(&self) -> Result<Vec<Kind>, Complaint> {
         let mut accepted = Vec::new();
         for path in &self.accept {
@@ -92,7 +112,7 @@ impl Pair {
             compared.push(Compared { name, url });
         }
         if self.with.is_none() {
-            let name = format!("in-memory {}", self.like);
+            let name = format!("in-memory {}", self.like());
             compared.push(Compared { name, url: None });
         }
         Ok((targets, compared))

@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::outcome::{Fact, Outcome};
 use super::shape::Shape;
+use super::side::Side;
 use super::step::{Step, WAIT};
 use crate::connection::Connection;
 use crate::event::{Content, SILENCE};
@@ -41,6 +42,7 @@ const MESSAGES_MAX: u16 = 50;
 
 #[derive(Default)]
 pub(super) struct Application {
+    side: Side,
     shape: Shape,
     /// What all its names begin with.
     prefix: String,
@@ -65,39 +67,42 @@ pub(super) struct Application {
 }
 
 impl Application {
-    /// Takes the steps on private queues, and deletes those. An error stops the whole run.
-    pub(super) async fn play(
-        broker: &Broker<'_>,
-        shape: &Shape,
-        steps: &[Step],
-        quiet: Duration,
-    ) -> Result<Outcome, String> {
-        let mut application = Self {
+    pub(super) fn new(broker: &Broker<'_>, side: Side, shape: &Shape, quiet: Duration) -> Self {
+        Self {
+            side,
             shape: shape.clone(),
             prefix: broker.new_prefix() + ".",
             quiet: broker.scaled(quiet),
             ..Self::default()
-        };
+        }
+    }
+
+    /// Takes the steps on private queues, and deletes those. An error stops the whole run.
+    pub(super) async fn play(
+        mut self,
+        broker: &Broker<'_>,
+        steps: &[Step],
+    ) -> Result<Outcome, String> {
         let taking = async {
-            application.connect(broker, None).await?;
+            self.connect(broker, None).await?;
             for step in steps {
-                let fact = application.take(broker, *step).await?;
-                application.outcome.facts.push(fact);
+                let fact = self.take(broker, *step).await?;
+                self.outcome.facts.push(fact);
             }
             Ok(())
         };
         let taken = timeout(broker.scaled(DEADLINE), taking).await;
         let obstacle = match taken.unwrap_or_else(|_| Err(Failure::new("an end", TIMEOUT))) {
             Ok(()) => None,
-            Err(failure) => application.give_up(broker, failure).await,
+            Err(failure) => self.give_up(broker, failure).await,
         };
 
-        application.close().await;
-        broker.clean_up(&application.leftovers).await;
+        self.close().await;
+        broker.clean_up(&self.leftovers).await;
         // A step can take connection.blocked for an answer, so an alarm voids any outcome.
         let obstacle = broker.target.alarm.description().or(obstacle);
         let obstacle = obstacle.map(|obstacle| format!("{}: {obstacle}", broker.target));
-        obstacle.map_or(Ok(application.outcome), Err)
+        obstacle.map_or(Ok(self.outcome), Err)
     }
 
     async fn take(&mut self, broker: &Broker<'_>, step: Step) -> Result<Fact, Failure> {
@@ -105,6 +110,8 @@ impl Application {
             Step::Inspect => return Ok(Fact::Inspected(self.inspect())),
             Step::Declare(settings) => self.declare(settings).await,
             Step::DeclareWithShortTtl => self.declare_with_short_ttl().await,
+            Step::DeclareAs(queue_type) => self.declare_as(queue_type).await,
+            Step::DeclareExchange => self.declare_unbound_exchange().await,
             Step::Bind(kind, key) => self.route(kind, key).await,
             Step::CheckExchange(name) => self.check_exchange(name).await,
             Step::Reconnect { frame_max } => self.connect(broker, Some(frame_max)).await,
@@ -114,6 +121,7 @@ impl Application {
             Step::Prefetch(count) => self.prefetch(count).await,
             Step::GlobalPrefetch(count) => self.global_prefetch(count).await,
             Step::Publish(count, form) => self.publish_all(count, form).await,
+            Step::PublishEmpty(count) => self.publish_empty(count).await,
             Step::Consume(consumer) => self.consume(consumer).await,
             Step::ConsumeReplies => self.consume_replies().await,
             Step::Cancel => self.cancel().await,

@@ -42,6 +42,10 @@ pub(super) enum Argument {
 pub(super) enum Value {
     True,
     Integer(i64),
+    /// This number as a double, as some client libraries send every number.
+    Double(i32),
+    /// This number as text, as it comes from a file of settings.
+    Digits(i64),
     Text(&'static str),
 }
 
@@ -158,6 +162,20 @@ impl Argument {
         }
     }
 
+    /// Like [`copy`](Self::copy), but a number that is written as a double or as text stays so.
+    pub(super) fn copy_with_type(self, value: &amqp_codec::Value<'_>) -> Option<Value> {
+        let number = |written: i64| match (self.copied(), self.copy(&written.into())?) {
+            (Copied::AsNumber(_), Value::Integer(number)) => Some(number),
+            _ => None,
+        };
+
+        if let amqp_codec::Value::F64(double) = value {
+            return Some(Value::Double(number(*double as i64)?.try_into().ok()?));
+        }
+        let digits = value.as_str().and_then(|text| number(text.parse().ok()?));
+        digits.map(Value::Digits).or_else(|| self.copy(value))
+    }
+
     fn copied(self) -> Copied {
         use Copied::{AsNumber, AsText, IfOneOf};
         use Value::{Integer, Text, True};
@@ -208,6 +226,8 @@ impl Value {
         match self {
             Self::True => true.into(),
             Self::Integer(number) => amqp_codec::Value::I64(number),
+            Self::Double(number) => f64::from(number).into(),
+            Self::Digits(number) => number.to_string().into(),
             Self::Text(text) => text.into(),
         }
     }
@@ -218,6 +238,8 @@ impl fmt::Display for Value {
         match self {
             Self::True => f.write_str("true"),
             Self::Integer(number) => write!(f, "{number}"),
+            Self::Double(number) => write!(f, "{number}.0"),
+            Self::Digits(number) => write!(f, "\"{number}\""),
             Self::Text(text) => f.write_str(text),
         }
     }

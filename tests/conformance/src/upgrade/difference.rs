@@ -2,9 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use super::argument::Argument;
 use super::outcome::{Fact, Outcome};
 use super::scenario::Title;
-use super::trial::Trial;
+use super::shape::Setting;
+use super::step::{Observation, Step};
+use super::trial::{Concerned, Trial};
 use crate::compare::describe::Details;
 use crate::compare::{Class, Kind};
 
@@ -14,7 +17,7 @@ pub(super) struct Difference<'a> {
     pub(super) when: String,
     pub(super) before: String,
     pub(super) now: String,
-    pub(super) queues: &'a [String],
+    pub(super) concerned: Concerned<'a>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,27 +28,31 @@ pub(super) enum Effect {
     MessageMissing,
     /// A message arrives with another value in this property, header or field.
     OtherDetail(String),
-    OtherResult(Title),
+    /// The difference that the topic is about.
+    Expected(Title),
+    /// A difference at another step, which the topic's title would not be true of.
+    Other(Observation),
 }
 
 /// The differences up to the step after which the brokers are in different states.
 pub(super) fn find<'a>(trial: &Trial<'a>, [old, new]: &[Outcome; 2]) -> Vec<Difference<'a>> {
     let mut found = Vec::new();
-    for (before, now) in old.facts.iter().zip(&new.facts) {
+    let facts = old.facts.iter().zip(&new.facts);
+    for (step, (before, now)) in trial.scenario.steps.iter().zip(facts) {
         match (before, now) {
             _ if before == now => {}
             (Fact::Inspected(before), Fact::Inspected(now)) => {
                 found.extend(in_details(trial, before, now));
             }
             _ => {
-                let effect = effect(trial, before, now);
+                let effect = effect(trial, *step, before, now);
                 found.push(Difference {
                     kind: kind(trial, &effect),
                     effect,
-                    when: trial.when.clone(),
+                    when: trial.when(),
                     before: old.describe(before),
                     now: new.describe(now),
-                    queues: trial.queues,
+                    concerned: trial.concerned,
                 });
                 break;
             }
@@ -54,13 +61,18 @@ pub(super) fn find<'a>(trial: &Trial<'a>, [old, new]: &[Outcome; 2]) -> Vec<Diff
     found
 }
 
-fn effect(trial: &Trial<'_>, before: &Fact, now: &Fact) -> Effect {
+fn effect(trial: &Trial<'_>, step: Step, before: &Fact, now: &Fact) -> Effect {
     match (before, now) {
         (_, Fact::Missing) => Effect::MessageMissing,
         (Fact::Refused { .. }, Fact::Refused { .. }) => Effect::RefusedDifferently,
         (_, Fact::Refused { .. }) => Effect::NowRefused,
         (Fact::Refused { .. } | Fact::Missing, _) => Effect::NowWorks,
-        _ => Effect::OtherResult(trial.title),
+        _ => match trial.topic.title {
+            Some((observation, title)) if observation == step.observation() => {
+                Effect::Expected(title)
+            }
+            _ => Effect::Other(step.observation()),
+        },
     }
 }
 
@@ -69,10 +81,18 @@ fn kind(trial: &Trial<'_>, effect: &Effect) -> Kind {
         Effect::MessageMissing => return Kind::new(Class::Messages).with(["missing"]),
         Effect::NowRefused => Class::Answer,
         Effect::RefusedDifferently | Effect::NowWorks => Class::ReplyCode,
-        Effect::OtherDetail(_) | Effect::OtherResult(_) => trial.kind.class,
+        Effect::OtherDetail(_) | Effect::Expected(_) | Effect::Other(_) => trial.topic.class,
     };
-    let words = trial.kind.words.clone();
-    Kind { class, words }
+    let name = match trial.setting {
+        // The argument's own name belongs to the consumer that has it. That entry is about any
+        // classic queue, so a line that accepts it must not accept a queue that cannot exist.
+        Some(Setting::Argument(Argument::ConsumerTimeout, _)) if *effect == Effect::NowRefused => {
+            "declare-x-consumer-timeout"
+        }
+        Some(setting) => setting.key(),
+        None => trial.topic.name,
+    };
+    Kind::new(class).with(name.split('+'))
 }
 
 fn in_details<'a>(trial: &Trial<'a>, before: &Details, now: &Details) -> Vec<Difference<'a>> {
@@ -96,10 +116,10 @@ fn in_details<'a>(trial: &Trial<'a>, before: &Details, now: &Details) -> Vec<Dif
         found.push(Difference {
             kind: Kind::new(*class).with([cause]),
             effect: Effect::OtherDetail(cause.to_owned()),
-            when: trial.when.clone(),
+            when: trial.when(),
             before: describe(before),
             now: describe(now),
-            queues: trial.queues,
+            concerned: trial.concerned,
         });
     }
     found

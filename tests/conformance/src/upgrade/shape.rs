@@ -4,34 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::argument::{Argument, Value};
+use super::rules::QueueType;
 
 pub(super) const TYPE: &str = "x-queue-type";
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum QueueType {
-    Classic,
-    Quorum,
-    Stream,
-}
-
-impl QueueType {
-    pub(super) fn named(name: &str) -> Option<Self> {
-        let all = [Self::Classic, Self::Quorum, Self::Stream];
-        all.into_iter().find(|known| known.name() == name)
-    }
-
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::Classic => "classic",
-            Self::Quorum => "quorum",
-            Self::Stream => "stream",
-        }
-    }
+/// The copies of one queue on the old broker and on the new one.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Shapes {
+    pub(super) old: Shape,
+    pub(super) new: Shape,
 }
 
 /// How a private copy of a queue is declared. The default is a durable queue without arguments.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Shape {
+pub(super) struct Shape {
     /// Without one, the broker chooses.
     pub(super) queue_type: Option<QueueType>,
     pub(super) flags: BTreeSet<Flag>,
@@ -51,6 +37,29 @@ pub(super) enum Flag {
 pub(super) enum Setting {
     Flag(Flag),
     Argument(Argument, Value),
+}
+
+impl Shapes {
+    pub(super) fn both(&self, holds: impl Fn(&Shape) -> bool) -> bool {
+        holds(&self.old) && holds(&self.new)
+    }
+
+    pub(super) fn either(&self, holds: impl Fn(&Shape) -> bool) -> bool {
+        holds(&self.old) || holds(&self.new)
+    }
+
+    /// One setting for each key that either shape has, with the new value if there are two.
+    pub(super) fn settings(&self) -> impl Iterator<Item = Setting> {
+        let all = self.old.settings().chain(self.new.settings());
+        BTreeMap::from_iter(all.map(|setting| (setting.key(), setting))).into_values()
+    }
+
+    pub(super) fn with_only(&self, setting: Setting) -> Self {
+        Self {
+            old: self.old.with_only(setting),
+            new: self.new.with_only(setting),
+        }
+    }
 }
 
 impl Shape {
@@ -79,8 +88,15 @@ impl Shape {
         }
     }
 
+    pub(super) fn remove(&mut self, setting: Setting) {
+        match setting {
+            Setting::Flag(flag) => _ = self.flags.remove(&flag),
+            Setting::Argument(argument, _) => _ = self.arguments.remove(&argument),
+        }
+    }
+
     /// The same type with this setting alone, and with what the setting cannot do without.
-    pub(super) fn with_only(&self, setting: Setting) -> Self {
+    fn with_only(&self, setting: Setting) -> Self {
         let is_kept = |own: &Setting| match (*own, setting) {
             (Setting::Argument(Argument::DeadLetterExchange, _), Setting::Argument(other, _))
                 if other.needs_dead_letter_exchange() =>

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::argument::Value;
+use super::rules::QueueType;
 use super::shape::Setting;
 
 /// In milliseconds.
@@ -18,6 +19,10 @@ pub(super) enum Step {
     Declare(&'static [Setting]),
     /// Declares the queue with [`SHORT_TTL`] in place of its own TTL.
     DeclareWithShortTtl,
+    /// Declares the queue again, with this type.
+    DeclareAs(QueueType),
+    /// Declares an exchange without bindings. Later publishes go there.
+    DeclareExchange,
     /// Binds the queue to an exchange of this type with this key. Later publishes go there.
     Bind(&'static str, &'static str),
     /// Declares this exchange passively.
@@ -36,6 +41,8 @@ pub(super) enum Step {
     GlobalPrefetch(u16),
     /// Publishes so many mandatory messages. Observes which of them are nacked or returned.
     Publish(usize, Form),
+    /// Publishes so many empty messages at once. Only for a transaction, which has no confirms.
+    PublishEmpty(usize),
     Consume(Consumer),
     /// Adds a consumer for direct replies.
     ConsumeReplies,
@@ -114,7 +121,26 @@ pub(super) enum Way {
     Close,
 }
 
+/// What the result of a step is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Observation {
+    Confirms,
+    Deliveries,
+    DeadLetters,
+    Count,
+}
+
 impl Step {
+    /// The steps that are not named here observe deliveries, or have no result of their own.
+    pub(super) fn observation(self) -> Observation {
+        match self {
+            Self::Publish(..) => Observation::Confirms,
+            Self::ReadDeadLetters => Observation::DeadLetters,
+            Self::Purge => Observation::Count,
+            _ => Observation::Deliveries,
+        }
+    }
+
     /// Whether it publishes a message of a mebibyte or more.
     pub(super) fn is_large(self) -> bool {
         matches!(self, Self::Publish(_, Form::Bytes(MIB..)))

@@ -1,64 +1,53 @@
-//! A scenario together with the queue that it is played on.
+//! A scenario together with the queues that it is played on.
+
+use std::collections::BTreeSet;
 
 use super::argument::Argument;
 use super::inventory::Inventory;
-use super::scenario::{On, Scenario, Title, Topic};
-use super::scenarios::TOPICS;
-use super::shape::{Setting, Shape};
-use super::step::{DECLARE, Step};
-use crate::compare::{Class, Kind};
+use super::scenario::{Condition, On, Scenario, Topic};
+use super::scenarios::{DECLARATION, TOPICS};
+use super::shape::{Setting, Shapes};
+use super::step::Step;
 
 #[derive(Clone)]
 pub(super) struct Trial<'a> {
-    /// The name of the change if the brokers have different results.
-    pub(super) kind: Kind,
-    pub(super) title: Title,
-    pub(super) when: String,
-    pub(super) steps: &'static [Step],
-    pub(super) shape: Shape,
-    /// The operator's queues that have this shape.
+    pub(super) topic: &'static Topic,
+    pub(super) scenario: &'static Scenario,
+    pub(super) shapes: Shapes,
+    pub(super) concerned: Concerned<'a>,
+    /// For a declaration that has just this one of a queue's settings.
+    pub(super) setting: Option<Setting>,
+}
+
+/// The parts of the export that a trial stands for.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Concerned<'a> {
     pub(super) queues: &'a [String],
+    pub(super) bindings: Option<&'a BTreeSet<String>>,
 }
 
 /// All trials of a run.
 pub(crate) struct Plan<'a> {
-    /// One for each shape. Nothing else can be played on a shape that is refused.
+    /// One for each pair of shapes. It decides what else can be played on them.
     pub(super) declarations: Vec<Trial<'a>>,
     pub(super) scenarios: Vec<Trial<'a>>,
 }
 
 impl<'a> Plan<'a> {
     pub(crate) fn new(inventory: &'a Inventory) -> Self {
-        // A report then shows a dropped message before a dead-lettered one. The first shape that
-        // shows a cause can give the change its name, so this order stays.
-        let mut shapes = Vec::from_iter(&inventory.shapes);
-        shapes.sort_by_cached_key(|(shape, _)| {
-            (shape.has(Argument::DeadLetterExchange), shape.as_text())
-        });
-
-        let mut scenarios = Vec::new();
-        for topic in TOPICS {
-            for scenario in topic.scenarios {
-                let On::Copies(conditions) = scenario.on else {
-                    scenarios.push(Trial::new(topic, scenario, &Shape::default(), &[]));
-                    continue;
-                };
-                for (shape, queues) in &shapes {
-                    if conditions
-                        .iter()
-                        .all(|condition| condition.holds_for(shape))
-                    {
-                        scenarios.push(Trial::new(topic, scenario, shape, queues));
-                    }
-                }
-            }
-        }
-
-        let declare =
-            |(shape, queues): (&Shape, &'a Vec<String>)| Trial::declaration(shape, queues);
         Self {
-            declarations: shapes.into_iter().map(declare).collect(),
-            scenarios,
+            declarations: trials(&DECLARATION, inventory),
+            scenarios: TOPICS
+                .iter()
+                .flat_map(|topic| trials(topic, inventory))
+                .collect(),
+        }
+    }
+
+    /// One broker can differ from itself only where the two copies do.
+    pub(crate) fn keep_only_changed_queues(&mut self) {
+        for trials in [&mut self.declarations, &mut self.scenarios] {
+            trials.retain(|trial| trial.shapes.old != trial.shapes.new);
         }
     }
 
@@ -67,40 +56,76 @@ impl<'a> Plan<'a> {
     }
 }
 
-impl<'a> Trial<'a> {
-    fn new(topic: &Topic, scenario: &Scenario, shape: &Shape, queues: &'a [String]) -> Self {
-        Self {
-            kind: Kind::new(topic.class).with([topic.name]),
-            title: topic.title,
-            when: scenario.when.to_owned(),
-            steps: scenario.steps,
-            shape: shape.clone(),
-            queues,
+fn trials<'a>(topic: &'static Topic, inventory: &'a Inventory) -> Vec<Trial<'a>> {
+    // A report then shows a dropped message before a dead-lettered one. The first shape that shows
+    // a cause can give the change its name, so this order stays.
+    let mut copies = Vec::from_iter(&inventory.shapes);
+    copies.sort_by_cached_key(|(shapes, _)| {
+        (
+            shapes.old.has(Argument::DeadLetterExchange),
+            shapes.old.as_text(),
+        )
+    });
+
+    let mut trials = Vec::new();
+    for scenario in topic.scenarios {
+        let plain = Trial {
+            topic,
+            scenario,
+            shapes: Shapes::default(),
+            concerned: Concerned::default(),
+            setting: None,
+        };
+        match scenario.on {
+            On::PlainQueue => trials.push(plain),
+            On::PlainQueueForBindings => {
+                let mut trial = plain;
+                trial.concerned.bindings = inventory.bindings.as_ref();
+                trials.push(trial);
+            }
+            On::Copies(_) => {
+                let on_copies = copies.iter().map(|&(shapes, queues)| {
+                    let mut trial = plain.with_shapes(shapes.clone());
+                    trial.concerned.queues = queues;
+                    trial
+                });
+                trials.extend(on_copies.filter(Trial::meets_conditions));
+            }
         }
     }
+    trials
+}
 
-    fn declaration(shape: &Shape, queues: &'a [String]) -> Self {
-        Self {
-            kind: Kind::new(Class::Answer).with(["declare"]),
-            title: Title::None,
-            when: "Declaring a queue".to_owned(),
-            steps: &[DECLARE, DECLARE],
-            shape: shape.clone(),
-            queues,
-        }
+impl Trial<'_> {
+    pub(super) fn with_shapes(&self, shapes: Shapes) -> Self {
+        Self { shapes, ..*self }
     }
 
     /// This declaration with just one of its settings.
     pub(super) fn with_only(&self, setting: Setting) -> Self {
         Self {
-            kind: Kind::new(Class::Answer).with([setting.key()]),
-            when: format!("{} with {setting}", self.when),
-            shape: self.shape.with_only(setting),
+            shapes: self.shapes.with_only(setting),
+            setting: Some(setting),
             ..*self
         }
     }
 
+    pub(super) fn meets_conditions(&self) -> bool {
+        let holds = |condition: &Condition| condition.holds_for(&self.shapes);
+        match self.scenario.on {
+            On::Copies(conditions) => conditions.iter().all(holds),
+            On::PlainQueue | On::PlainQueueForBindings => true,
+        }
+    }
+
+    pub(super) fn when(&self) -> String {
+        match self.setting {
+            Some(setting) => format!("{} with {setting}", self.scenario.when),
+            None => self.scenario.when.to_owned(),
+        }
+    }
+
     pub(super) fn is_large(&self) -> bool {
-        self.steps.iter().any(|step| step.is_large())
+        self.scenario.steps.iter().copied().any(Step::is_large)
     }
 }

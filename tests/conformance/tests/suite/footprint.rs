@@ -245,4 +245,6 @@ async fn of_upgrade_check() {
     let path = export.path().display();
     let command = format!("upgrade-check --like 4.0 --definitions {path}");
     keeps_to("`upgrade-check`", &command, " scenarios compared").await;
+    let on_one_broker = format!("upgrade-check --to quorum --definitions {path}");
+    keeps_to("`upgrade-check`", &on_one_broker, " scenarios compared").await;
 }

@@ -3,9 +3,11 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
-use amqp_broker::{Broker, Permissions};
+use amqp_broker::{Broker, Permissions, Version};
 use amqp_codec::{Method, MethodId, ReplyCode, basic, channel, connection, queue};
-use amqp_tests::wrong::{Fault, Unit, drops, frames, nothing, rewrites, serve};
+use amqp_tests::wrong::{
+    Fault, Out, Passing, Unit, drops, fault, frames, nothing, rewrites, serve,
+};
 use serde_json::{Value, json};
 
 use crate::compare::behind;
@@ -26,6 +28,19 @@ impl Checked {
             .iter()
             .filter_map(|change| change["kind"].as_str())
             .collect()
+    }
+
+    fn change(&self, kind: &str) -> &Value {
+        let mut changes = self.json["changes"].as_array().expect(&self.text).iter();
+        let change = changes.find(|change| change["kind"] == kind);
+        change.unwrap_or_else(|| panic!("no {kind} in {}", self.text))
+    }
+
+    /// A field of the only case of a change.
+    fn only(&self, kind: &str, field: &str) -> &Value {
+        let cases = &self.change(kind)["cases"];
+        assert!(cases[1].is_null(), "{}", self.text);
+        &cases[0][field]
     }
 }
 
@@ -50,9 +65,9 @@ async fn check(options: &str, definitions: &Value, accepted: &str) -> Checked {
     }
 }
 
-/// Leaves the scenarios that are played once.
-fn no_queue() -> Value {
-    json!({"queues": []})
+/// A plugin's queue has no copy, which leaves the scenarios that are played once.
+fn no_copies() -> Value {
+    json!({"queues": [{"name": "q", "type": "mqtt"}]})
 }
 
 /// Checks the upgrade from one faulty broker to another.
@@ -95,7 +110,7 @@ async fn the_changes_name_the_queues_of_the_export_and_the_broker_never_hears_of
         "users": [{"name": "admin", "password_hash": "c2VjcmV0aGFzaA=="}],
         "policies": [
             {"name": "p", "pattern": "^own-o", "definition": {"delivery-limit": 100, "consumer-timeout": 1}},
-            {"name": "ahead", "pattern": "^(?!amq)", "definition": {"max-length": 1}},
+            {"name": "ha", "pattern": "^(?!own-[ob])", "definition": {"ha-mode": "all"}},
         ],
         "queues": [
             {"name": "own-orders<\u{1b}>", "type": "quorum", "arguments": {"x-dead-letter-exchange": "own-x"}},
@@ -111,11 +126,14 @@ async fn the_changes_name_the_queues_of_the_export_and_the_broker_never_hears_of
     } = &first;
     #[rustfmt::skip]
     assert_eq!(first.kinds(), [
-        "messages:repeated-nacks", "answer:x-queue-master-locator", "answer:x-queue-version", "answer:frame-max",
-        "answer:durable", "order:priorities", "confirms:direct-reply-to", "header:x-acquired-count",
+        // These name queues.
+        "messages:repeated-nacks", "answer:import-mirroring", "answer:x-queue-master-locator",
+        "answer:x-queue-version", "order:priorities", "header:x-acquired-count",
         "header:x-delivery-count", "delivery:redelivered", "reply-code:global-prefetch",
+        // These concern everybody.
+        "answer:frame-max", "answer:durable", "answer:transaction-size", "confirms:direct-reply-to",
     ], "{text}");
-    assert_eq!((first.status, xml.matches("<failure ").count()), (1, 11));
+    assert_eq!((first.status, xml.matches("<failure ").count()), (1, 13));
     let [dropped, dead] = [0, 1].map(|index| &json["changes"][0]["cases"][index]);
     assert_eq!(dropped["before"], "dropped after 21 deliveries");
     assert_eq!(dropped["queues"], json!(["own-bills"]));
@@ -130,7 +148,14 @@ async fn the_changes_name_the_queues_of_the_export_and_the_broker_never_hears_of
     assert_eq!(not_tried[hidden], json!(["own-mails"]));
     assert_eq!(not_tried["the argument x-plugin"], json!(["own-bills"]));
     assert!(text.contains("\n- the policy key consumer-timeout\n    for own-orders<\\u{1b}>\n"));
-    assert!(text.contains("\n- the policy \"ahead\" in \"/\": the pattern is not supported"));
+    assert!(text.contains("[answer:import-mirroring]\n  (read from the export, not tried)\n"));
+    assert_eq!(json["changes"][1]["evidence"], "read");
+    let last_line = text
+        .lines()
+        .rfind(|line| line.starts_with("- "))
+        .expect(text);
+    assert_eq!(not_tried[&last_line[2..]], json!([]));
+    assert!(last_line.ends_with("other protocols") && xml.contains(&last_line[2..]));
     for output in [text, &json.to_string(), xml] {
         assert!(
             ["xyzzy", "c2VjcmV0", "\x1b"]
@@ -155,13 +180,220 @@ async fn the_changes_name_the_queues_of_the_export_and_the_broker_never_hears_of
 async fn a_cause_that_shows_in_many_scenarios_has_one_entry() {
     let no_consumers = refusing(|method| matches!(method, Method::BasicConsume(_)));
     let marks = rewrites(|deliver: &mut basic::Deliver<'static>| deliver.redelivered = true);
-    let queues = no_queue();
+    let queues = no_copies();
     let (refused, marked) = tokio::join!(
         between(nothing(), no_consumers, &queues, ""),
         between(nothing(), marks, &queues, "")
     );
     assert_eq!(refused.kinds(), ["answer:routing"], "{}", refused.text);
     assert_eq!(marked.kinds(), ["delivery:redelivered"], "{}", marked.text);
+}
+
+#[tokio::test]
+async fn an_accepted_consumer_timeout_does_not_accept_a_queue_that_cannot_be_declared() {
+    let old = Broker::start().await.expect("a port");
+    let definitions = json!({"queues": [
+        {"name": "plain"},
+        {"name": "later", "arguments": {"x-consumer-timeout": 1}},
+    ]});
+    let accepted = "answer:x-consumer-timeout\nanswer:exclusive+x-queue-master-locator";
+    let checked = check(&old.url(), &definitions, accepted).await;
+
+    assert_eq!(
+        checked.only("answer:declare-x-consumer-timeout", "queues"),
+        &json!(["later"])
+    );
+    assert_eq!(
+        checked.only("order:raised-prefetch", "before"),
+        "consumer A gets m3 m4 m5"
+    );
+    assert_eq!(checked.only("order:raised-prefetch", "now"), "no delivery");
+    for kind in accepted.lines() {
+        assert!(
+            checked.text.contains(&format!("\naccepted: {kind}\n")),
+            "{}",
+            checked.text
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_queue_without_a_type_gets_the_default_type_of_the_new_broker() {
+    let quorum_by_default = r#"{"vhosts": [{"name": "/", "default_queue_type": "quorum"}]}"#;
+    let new = Broker::builder()
+        .definitions(quorum_by_default)
+        .expect("valid JSON");
+    let new = new.start().await.expect("a port");
+    let old = Broker::start().await.expect("a port");
+    let queue = json!({"name": "q", "type": "classic", "arguments": {"x-max-priority": 5}});
+
+    let brokers = format!("{} --with {}", old.url(), new.url());
+    let checked = check(&brokers, &json!({"queues": [queue]}), "").await;
+    assert_eq!(checked.only("queues:default-queue-type", "now"), "quorum");
+    assert_eq!(
+        checked.only("answer:x-max-priority", "queues"),
+        &json!(["q"])
+    );
+    assert_eq!(
+        checked.only("messages:delivery-limit", "now"),
+        "dropped after 21 deliveries"
+    );
+}
+
+#[tokio::test]
+async fn one_broker_previews_quorum_queues_without_the_settings_that_they_refuse() {
+    let broker = Broker::builder()
+        .version(Version::V4_3)
+        .start()
+        .await
+        .expect("a port");
+    let arguments =
+        json!({"x-queue-mode": "lazy", "x-max-length": 1, "x-overflow": "reject-publish-dlx"});
+    let stream = json!({"name": "log", "arguments": {"x-queue-type": "stream"}});
+    let queues =
+        json!({"queues": [{"name": "q", "auto_delete": true, "arguments": arguments}, stream]});
+    let options = format!("{} --to quorum", broker.url());
+
+    let checked = check(&options, &queues, "").await;
+    assert!(
+        checked
+            .text
+            .starts_with("from classic queues to quorum queues on "),
+        "{}",
+        checked.text
+    );
+    for kind in [
+        "answer:auto-delete",
+        "answer:x-queue-mode",
+        "messages:delivery-limit",
+    ] {
+        assert_eq!(checked.only(kind, "queues"), &json!(["q"]));
+    }
+    // The topic's own title is about the messages that the queue keeps.
+    assert_eq!(checked.only("messages:length-limit", "now"), "confirmed");
+    assert_eq!(
+        checked.change("messages:length-limit")["title"],
+        "Publishing 13 messages to a queue for 10 gives the publisher other answers"
+    );
+
+    let nothing_to_do = check(&options, &json!({"queues": [stream]}), "").await;
+    assert_eq!(
+        (nothing_to_do.status, &nothing_to_do.json["scenarios"]),
+        (0, &json!(0))
+    );
+}
+
+#[tokio::test]
+async fn an_entry_whose_cases_differ_has_a_title_that_fits_them_all() {
+    // The old broker refuses a global prefetch only on a quorum queue, and the new one the reverse.
+    let old = Broker::start().await.expect("a port");
+    let new = Broker::builder()
+        .version(Version::V4_3)
+        .start()
+        .await
+        .expect("a port");
+    let reverse = fault(|| {
+        let mut is_quorum = false;
+        move |passing, out: &mut Out| {
+            if let Passing::Client(frame) = &passing {
+                match frame.method() {
+                    Some(Method::QueueDeclare(declare)) => {
+                        is_quorum |= declare.arguments.get_str("x-queue-type") == Some("quorum");
+                    }
+                    Some(Method::BasicQos(qos)) if qos.global && !is_quorum => {
+                        let close = channel::Close::new(ReplyCode::PRECONDITION_FAILED, "no");
+                        return out.tell_client(&Unit::method(frame.channel, &close));
+                    }
+                    _ => {}
+                }
+            }
+            out.pass(passing);
+        }
+    });
+    let brokers = format!(
+        "{} --with amqp://{}",
+        old.url(),
+        serve(new.address(), reverse).await
+    );
+    let definitions = json!({"queues": [{"name": "a"}, {"name": "b", "type": "quorum"}]});
+
+    let checked = check(&brokers, &definitions, "").await;
+    let change = checked.change("answer:global-prefetch");
+    assert_eq!(change["cases"][1]["now"], "accepted", "{change}");
+    assert_eq!(
+        change["title"],
+        "Adding two consumers under a global prefetch of 2 has another result, like 1 other scenario"
+    );
+}
+
+#[tokio::test]
+async fn the_entry_on_wildcards_names_the_bindings_that_it_concerns() {
+    let refusing_wildcards = || {
+        refusing(
+            |method| matches!(method, Method::QueueBind(bind) if bind.routing_key == "#.a.#.b.#"),
+        )
+    };
+    let unconcerned = no_copies();
+    let mut concerned = no_copies();
+    concerned["bindings"] = json!([
+        {"source": "amq.topic", "destination": "q", "destination_type": "queue", "routing_key": "#.#.#"},
+    ]);
+    let (unconcerned, concerned) = tokio::join!(
+        between(nothing(), refusing_wildcards(), &unconcerned, ""),
+        between(nothing(), refusing_wildcards(), &concerned, ""),
+    );
+
+    assert!(
+        unconcerned
+            .text
+            .contains("\n    bindings: none in the export\n"),
+        "{}",
+        unconcerned.text
+    );
+    assert_eq!(
+        concerned.only("answer:routing", "bindings"),
+        &json!(["#.#.# from amq.topic to q"])
+    );
+}
+
+#[tokio::test]
+async fn a_policy_hands_no_test_message_to_a_neighbour_or_the_run_warns_of_it() {
+    let definition =
+        json!({"dead-letter-exchange": "amq.fanout", "alternate-exchange": "amq.fanout"});
+    let definitions = json!({
+        "policies": [{"name": "all", "pattern": "^amqp-conformance", "definition": definition}],
+        "queues": [{"name": "neighbour"}],
+        "bindings": [{"source": "amq.fanout", "destination": "neighbour", "destination_type": "queue"}],
+    });
+    let start = async || {
+        let builder = Broker::builder().definitions(definitions.to_string());
+        builder.expect("valid JSON").start().await.expect("a port")
+    };
+    let (known, unknown) = (start().await, start().await);
+    let as_another_product = rewrites(|start: &mut connection::Start<'static>| {
+        start.server_properties.remove("behaves_like");
+    });
+    let relay = serve(unknown.address(), as_another_product).await;
+
+    let urls = [known.url(), format!("amqp://{relay}")].map(|url| format!("{url} --like 4.0"));
+    let (guarded, unguarded) = tokio::join!(
+        check(&urls[0], &definitions, ""),
+        check(&urls[1], &definitions, "")
+    );
+    assert_eq!(
+        (guarded.status, known.queue("neighbour").ready()),
+        (0, 0),
+        "{}",
+        guarded.text
+    );
+    assert!(unknown.queue("neighbour").ready() > 0);
+    let warning =
+        "warning: the policy \"all\" in \"/\" also matches the private queues, and can hand";
+    assert!(
+        unguarded.text.contains(warning) && !guarded.text.contains(warning),
+        "{}",
+        unguarded.text
+    );
 }
 
 fn refusing_argument(key: &'static str) -> Fault {
@@ -201,7 +433,7 @@ async fn what_has_no_result_does_not_pass() {
         }
         _ => out.tell_server(&frame),
     });
-    let (queue, brief) = (no_queue(), "--timeout-factor 0.3");
+    let (queue, brief) = (no_copies(), "--timeout-factor 0.3");
     let (silent, losing, limited) = tokio::join!(
         between(deaf(), deaf(), &queue, brief),
         between(nothing(), deaf(), &queue, brief),

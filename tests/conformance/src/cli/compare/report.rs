@@ -399,7 +399,7 @@ fn command(pair: &Pair, targets: &[Target], generator: Generator) -> String {
     let urls = targets.iter().map(Target::url).map(quote);
     let mut words = vec![urls.collect::<Vec<String>>().join(" --with ")];
     if pair.with.is_none() {
-        words.push(format!("--like={}", pair.like));
+        words.push(format!("--like={}", pair.like()));
     }
     words.push(format!("--generator={generator}"));
     format!("amqp-conformance compare {}", words.join(" "))

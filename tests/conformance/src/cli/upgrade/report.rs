@@ -6,22 +6,27 @@ use serde::Serialize;
 
 use super::super::files::Cases;
 use super::super::pair::Compared;
+use super::To;
 use crate::compare::Kind;
 use crate::report::text::cut;
-use crate::upgrade::{Change, Inventory, NotTried, Run};
+use crate::upgrade::{self, Case, Change, Evidence, Inventory, NotTried, Summary};
 
 /// The text stays within these limits. JSON has everything.
 const WIDTH: usize = 500;
 const NAMES_MAX: usize = 8;
 const NAME_WIDTH: usize = 56;
-const NEVER_TRIED: &str = "- your exchanges, bindings and permissions; waiting for a consumer to time \
-    out or a queue to expire; restarts, clusters, speed, plugins and other protocols\n";
+/// For a change that was read, which can have a case for each policy.
+const CASES_MAX: usize = 8;
+const NEVER_TRIED: &str = "your exchanges, bindings and permissions; waiting for a consumer to time \
+    out or a queue to expire; restarts, clusters, speed, plugins and other protocols";
 
 /// What `--json` writes.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Report {
     /// The old one, and the new one.
     brokers: Vec<Compared>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    to: Option<To>,
     queues: usize,
     shapes: usize,
     scenarios: usize,
@@ -33,27 +38,42 @@ pub(super) struct Report {
 }
 
 impl Report {
-    pub(super) fn new(brokers: Vec<Compared>, inventory: &Inventory) -> Self {
+    pub(super) fn new(brokers: Vec<Compared>, to: Option<To>, inventory: &Inventory) -> Self {
         Self {
             brokers,
+            to,
             queues: inventory.shapes.values().map(Vec::len).sum(),
             shapes: inventory.shapes.len(),
-            not_tried: inventory.left_out.clone(),
             ..Self::default()
         }
     }
 
-    pub(super) fn add(&mut self, changes: Vec<Change>, run: &Run<'_>, accepted: &[Kind]) {
+    pub(super) fn add(&mut self, inventory: Inventory, summary: Summary, accepted: &[Kind]) {
+        let mut changes = inventory.read;
+        changes.extend(summary.changes);
+        upgrade::sort(&mut changes);
         let is_accepted = |change: &Change| accepted.iter().any(|kind| kind.covers(&change.kind));
         (self.accepted, self.changes) = changes.into_iter().partition(is_accepted);
-        self.scenarios = run.compared.get();
-        self.not_tried.extend(run.not_tried.take());
+
+        self.scenarios = summary.compared;
+        self.not_tried = inventory.left_out;
+        self.not_tried.extend(summary.not_tried);
+        self.not_tried
+            .insert(NEVER_TRIED.to_owned(), BTreeSet::new());
     }
 
     pub(super) fn heading(&self) -> String {
-        let (old, new) = (&self.brokers[0], &self.brokers[1]);
+        let old = &self.brokers[0];
+        let new = &self.brokers[1];
+        let sides = match self.to {
+            None => format!("from {old} to {new}"),
+            Some(To::Quorum) if old.url == new.url => {
+                format!("from classic queues to quorum queues on {old}")
+            }
+            Some(To::Quorum) => format!("from {old} to quorum queues on {new}"),
+        };
         let counts = format!("queues: {}, shapes: {}\n", self.queues, self.shapes);
-        line(format!("from {old} to {new}")) + &counts
+        line(sides) + &counts
     }
 
     pub(super) fn text(&self) -> String {
@@ -76,10 +96,12 @@ impl Report {
         }
 
         text += "\nNot tried:\n";
-        for (what, names) in &self.not_tried {
+        let mut not_tried = Vec::from_iter(&self.not_tried);
+        not_tried.sort_by_key(|(what, _)| *what == NEVER_TRIED);
+        for (what, names) in not_tried {
             text += &(line(format!("- {what}")) + &names_line("for", names));
         }
-        text + NEVER_TRIED
+        text
     }
 
     /// A case for the run itself, for each change, and for each thing that was not tried.
@@ -92,7 +114,10 @@ impl Report {
             cases.skipped(&change.kind.to_string(), "accepted");
         }
         for (what, names) in &self.not_tried {
-            cases.skipped(what, names_line("not tried for", names).trim());
+            match names.is_empty() {
+                true => cases.skipped(what, "not tried"),
+                false => cases.skipped(what, names_line("not tried for", names).trim()),
+            }
         }
         let title = format!("{} to {}", self.brokers[0].name, self.brokers[1].name);
         cases.into_xml(&title, seconds)
@@ -105,13 +130,31 @@ fn line(text: String) -> String {
 
 fn page(change: &Change) -> String {
     let mut text = format!("\n{}", line(format!("{} [{}]", change.title, change.kind)));
-    for case in &change.cases {
-        text += &line(format!("  {}", case.when.join("; ")));
-        text += &line(format!("    before: {}", case.before));
-        text += &line(format!("    now:    {}", case.now));
-        text += &names_line("queues:", &case.queues);
+    let shown = match change.evidence {
+        Evidence::Tried => change.cases.len(),
+        Evidence::Read => {
+            text += "  (read from the export, not tried)\n";
+            change.cases.len().min(CASES_MAX)
+        }
+    };
+
+    text.extend(change.cases[..shown].iter().map(paragraph));
+    if shown < change.cases.len() {
+        text += &format!("  and {} more cases\n", change.cases.len() - shown);
     }
     text
+}
+
+fn paragraph(case: &Case) -> String {
+    let mut text = line(format!("  {}", case.when.join("; ")));
+    text += &line(format!("    before: {}", case.before));
+    text += &line(format!("    now:    {}", case.now));
+    text += &names_line("queues:", &case.queues);
+    match &case.bindings {
+        None => text,
+        Some(bindings) if bindings.is_empty() => text + "    bindings: none in the export\n",
+        Some(bindings) => text + &names_line("bindings:", bindings),
+    }
 }
 
 fn names_line(label: &str, names: &BTreeSet<String>) -> String {

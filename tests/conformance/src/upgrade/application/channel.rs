@@ -11,7 +11,7 @@ use crate::event::Event;
 use crate::failure::{Failure, NO_CONNECTION};
 use crate::fuzz::Broker;
 use crate::shorthand::method;
-use crate::upgrade::shape::QueueType;
+use crate::upgrade::rules::QueueType;
 
 /// What an application sees of a method that the broker does not refuse.
 pub(super) const ACCEPTED: &str = "accepted";

@@ -14,7 +14,7 @@ use crate::event::SILENCE;
 use crate::failure::Failure;
 use crate::shorthand::{method, short};
 use crate::upgrade::argument::Argument;
-use crate::upgrade::shape::QueueType;
+use crate::upgrade::rules::QueueType;
 use crate::upgrade::step::{Consumer, SHORT_TTL, Way};
 
 const FAILURES_MAX: u32 = 30;

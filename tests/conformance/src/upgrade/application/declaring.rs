@@ -4,9 +4,11 @@ use amqp_codec::{Method, Table, queue, table};
 
 use super::channel::ACCEPTED;
 use super::{Application, CHANNEL, Name, Seen};
+use crate::failure::Failure;
 use crate::record::Leftover;
 use crate::shorthand::{method, short};
 use crate::upgrade::argument::{Argument, Value};
+use crate::upgrade::rules::QueueType;
 use crate::upgrade::shape::{Flag, Setting, TYPE};
 use crate::upgrade::step::SHORT_TTL;
 
@@ -33,6 +35,8 @@ impl Application {
             let name = self.name("dead-letters");
             arguments.insert(Argument::DeadLetterExchange.name(), name.clone())?;
             self.declare_helper(name, Table::EMPTY).await?;
+        } else if self.takes_dead_letter_exchange() {
+            self.stop_forwarding(&mut arguments, Argument::DeadLetterExchange.name())?;
         }
 
         let declare = queue::Declare {
@@ -51,6 +55,30 @@ impl Application {
         Ok(ACCEPTED.to_owned())
     }
 
+    /// Whether that argument would leave the answer to the declaration as it is.
+    fn takes_dead_letter_exchange(&self) -> bool {
+        let mut arguments = self.shape.arguments.keys();
+        self.shape
+            .queue_type
+            .unwrap_or(self.side.assumed_default_type())
+            != QueueType::Stream
+            && !arguments.any(|argument| argument.needs_dead_letter_exchange())
+    }
+
+    /// An operator's policy could send our messages to the operator's queues. An argument overrides
+    /// the policy, and an exchange that does not exist has the same effect as none.
+    fn stop_forwarding(&self, arguments: &mut Table<'_>, key: &str) -> Result<(), Failure> {
+        if self.side.lets_arguments_stop_forwarding() && !arguments.contains_key(key) {
+            arguments.insert(key, self.name("nowhere"))?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn declare_as(&mut self, queue_type: QueueType) -> Seen {
+        self.shape.queue_type = Some(queue_type);
+        self.declare(&[]).await
+    }
+
     pub(super) async fn declare_with_short_ttl(&mut self) -> Seen {
         if let Some(ttl) = self.shape.arguments.get_mut(&Argument::MessageTtl) {
             *ttl = Value::Integer(SHORT_TTL);
@@ -59,7 +87,8 @@ impl Application {
     }
 
     /// Declares a classic queue that gets the dead letters, and goes with the connection.
-    pub(super) async fn declare_helper(&mut self, queue: Name, arguments: Table<'_>) -> Seen {
+    pub(super) async fn declare_helper(&mut self, queue: Name, mut arguments: Table<'_>) -> Seen {
+        self.stop_forwarding(&mut arguments, Argument::DeadLetterExchange.name())?;
         let declare =
             method! { queue::Declare { queue: queue.clone(), exclusive: true, arguments } };
         self.call(declare).await?;
@@ -71,15 +100,27 @@ impl Application {
         self.bind(self.queue.clone(), "exchange", kind, key).await
     }
 
+    pub(super) async fn declare_unbound_exchange(&mut self) -> Seen {
+        self.exchange = self.name("exchange");
+        self.declare_exchange(self.exchange.clone(), "fanout").await
+    }
+
+    async fn declare_exchange(&mut self, exchange: Name, kind: &str) -> Seen {
+        let mut arguments = Table::EMPTY;
+        self.stop_forwarding(&mut arguments, "alternate-exchange")?;
+        self.leftovers.push(Leftover::Exchange(exchange.clone()));
+        let kind = short(kind);
+        self.call(method!(exchange::Declare {
+            exchange,
+            kind,
+            arguments
+        }))
+        .await
+    }
+
     /// Declares the exchange `what` too.
     async fn bind(&mut self, queue: Name, what: &str, kind: &str, key: &str) -> Seen {
-        let exchange = self.name(what);
-        self.leftovers.push(Leftover::Exchange(exchange.clone()));
-        let declare = method!(exchange::Declare {
-            exchange,
-            kind: short(kind)
-        });
-        self.call(declare).await?;
+        self.declare_exchange(self.name(what), kind).await?;
 
         let exchange = self.name(what);
         let arguments = table! { "key" => key };

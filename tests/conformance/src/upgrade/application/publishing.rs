@@ -1,9 +1,9 @@
 //! The steps that publish.
 
 use amqp_codec::basic::{self, Properties};
-use amqp_codec::{Array, Method, MethodId, Table, Value, table};
+use amqp_codec::{Array, Method, MethodId, Table, Value, content, table};
 
-use super::channel::Mode;
+use super::channel::{ACCEPTED, Mode};
 use super::{Application, CHANNEL, Message, REPLY_TO, Seen, list};
 use crate::compare::describe;
 use crate::failure::Failure;
@@ -24,6 +24,26 @@ impl Application {
             }
         }
         Ok(list(&problems, "confirmed"))
+    }
+
+    pub(super) async fn publish_empty(&mut self, count: usize) -> Seen {
+        let publish = basic::Publish {
+            exchange: self.exchange.clone(),
+            ..Default::default()
+        };
+        self.last_sent = Some(MethodId::BASIC_PUBLISH);
+        let connection = self.connection()?;
+        let mut bytes = Vec::new();
+        content::encode(
+            CHANNEL,
+            &publish,
+            &Properties::EMPTY,
+            b"",
+            connection.frame_max(),
+            &mut bytes,
+        )?;
+        connection.send_repeated(&bytes, count).await?;
+        Ok(ACCEPTED.to_owned())
     }
 
     fn compose(&self, form: Form, index: usize) -> Message {

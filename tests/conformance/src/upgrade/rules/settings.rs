@@ -81,16 +81,21 @@ impl Series {
             QueueType::Stream => STREAM_KEYS.to_vec(),
         };
 
-        // Up to 4.2 the channel times out a consumer of any type of queue (`rabbit_channel`). From
-        // 4.3 the queue does, and only quorum queues can.
-        let has_consumer_timeout = match queue_type {
-            QueueType::Quorum => self >= Self::V3_12,
-            QueueType::Classic | QueueType::Stream => (Self::V3_12..Self::V4_3).contains(&self),
-        };
-        if has_consumer_timeout {
+        if self.has_consumer_timeout(queue_type) {
             keys.push(("consumer-timeout", Winner::Lower));
         }
         keys
+    }
+
+    /// Whether a queue of this type can have a consumer timeout of its own.
+    ///
+    /// Up to 4.2 the channel times out a consumer of any type of queue (`rabbit_channel`). From 4.3
+    /// the queue does, and only quorum queues can.
+    pub(crate) fn has_consumer_timeout(self, queue_type: QueueType) -> bool {
+        match queue_type {
+            QueueType::Quorum => self >= Self::V3_12,
+            QueueType::Classic | QueueType::Stream => (Self::V3_12..Self::V4_3).contains(&self),
+        }
     }
 
     /// From `rabbit_quorum_queue`.

@@ -1,12 +1,13 @@
 //! What a broker answers, and when a queue ends.
 
 use crate::compare::Class;
-use crate::upgrade::argument::HOUR;
+use crate::upgrade::argument::{Argument, HOUR, Value};
 use crate::upgrade::scenario::Condition::{AutoDelete, NoAutoDelete, NoStream};
 use crate::upgrade::scenario::On::{Copies, PlainQueue};
 use crate::upgrade::scenario::{Scenario, Title, Topic};
 use crate::upgrade::shape::{Flag, Setting};
 use crate::upgrade::step::Form::*;
+use crate::upgrade::step::Observation::{Confirms, Count};
 use crate::upgrade::step::Step::*;
 use crate::upgrade::step::Way::Ack;
 use crate::upgrade::step::{CONSUME, Consumer, DECLARE};
@@ -15,11 +16,25 @@ const AUTO_DELETE: Setting = Setting::Flag(Flag::AutoDelete);
 const EXCLUSIVE: Setting = Setting::Flag(Flag::Exclusive);
 const SERVER_NAMED: Setting = Setting::Flag(Flag::ServerNamed);
 const TRANSIENT: Setting = Setting::Flag(Flag::Transient);
+const MASTER_LOCATOR: Setting =
+    Setting::Argument(Argument::QueueMasterLocator, Value::Text("client-local"));
+
+/// The second declaration is that of an application that finds its queue.
+pub(in crate::upgrade) static DECLARATION: Topic = Topic {
+    class: Class::Answer,
+    name: "declare",
+    title: None,
+    scenarios: &[Scenario {
+        when: "Declaring a queue",
+        on: Copies(&[]),
+        steps: &[DECLARE, DECLARE],
+    }],
+};
 
 pub(super) const CONSUMER_TIMEOUT: Topic = Topic {
     class: Class::Answer,
     name: "x-consumer-timeout",
-    title: Title::Fixed("A consumer with a timeout gets other messages"),
+    title: None,
     scenarios: &[Scenario {
         when: "Consuming with x-consumer-timeout",
         on: Copies(&[]),
@@ -35,7 +50,7 @@ pub(super) const CONSUMER_TIMEOUT: Topic = Topic {
 pub(super) const PASSIVE_DECLARE: Topic = Topic {
     class: Class::Answer,
     name: "passive-declare",
-    title: Title::None,
+    title: None,
     scenarios: &[Scenario {
         when: "Checking that an exchange exists, without a right on it",
         on: PlainQueue,
@@ -46,7 +61,10 @@ pub(super) const PASSIVE_DECLARE: Topic = Topic {
 pub(super) const DIRECT_REPLY_TO: Topic = Topic {
     class: Class::Confirms,
     name: "direct-reply-to",
-    title: Title::Fixed("A publisher is told something else about a direct reply"),
+    title: Some((
+        Confirms,
+        Title::Fixed("A publisher is told something else about a direct reply"),
+    )),
     scenarios: &[
         Scenario {
             when: "Sending m2 as a mandatory direct reply",
@@ -78,7 +96,7 @@ pub(super) const DIRECT_REPLY_TO: Topic = Topic {
 pub(super) const LIFETIME: Topic = Topic {
     class: Class::Queues,
     name: "lifetime",
-    title: Title::Fixed("A queue or its consumer ends differently"),
+    title: None,
     scenarios: &[
         Scenario {
             when: "Acking after a cancel",
@@ -137,7 +155,7 @@ pub(super) const LIFETIME: Topic = Topic {
 pub(super) const TRANSIENT_QUEUES: Topic = Topic {
     class: Class::Queues,
     name: "durable",
-    title: Title::Fixed("A transient queue behaves differently"),
+    title: None,
     scenarios: &[Scenario {
         when: "Using a transient queue that is not exclusive",
         on: PlainQueue,
@@ -155,7 +173,7 @@ pub(super) const TRANSIENT_QUEUES: Topic = Topic {
 pub(super) const PURGE: Topic = Topic {
     class: Class::Count,
     name: "purge",
-    title: Title::Fixed("A purge removes other messages"),
+    title: Some((Count, Title::Fixed("A purge removes other messages"))),
     scenarios: &[Scenario {
         when: "Purging beside two consumers",
         on: Copies(&[NoStream]),
@@ -168,5 +186,35 @@ pub(super) const PURGE: Topic = Topic {
             Collect,
             Purge,
         ],
+    }],
+};
+
+/// No export has exclusive queues. A line that accepts this name does not accept the refusal of an
+/// exported queue with the same argument.
+pub(super) const EXCLUSIVE_WITH_LOCATOR: Topic = Topic {
+    class: Class::Answer,
+    name: "exclusive+x-queue-master-locator",
+    title: None,
+    scenarios: &[Scenario {
+        when: "Declaring Spring's exclusive queue with x-queue-master-locator",
+        on: PlainQueue,
+        steps: &[Declare(&[
+            EXCLUSIVE,
+            TRANSIENT,
+            AUTO_DELETE,
+            MASTER_LOCATOR,
+        ])],
+    }],
+};
+
+/// The messages reach no queue, so that a policy cannot hand them on.
+pub(super) const TRANSACTION_SIZE: Topic = Topic {
+    class: Class::Answer,
+    name: "transaction-size",
+    title: None,
+    scenarios: &[Scenario {
+        when: "Publishing 10,001 messages in one transaction",
+        on: PlainQueue,
+        steps: &[DeclareExchange, Begin, PublishEmpty(10_001), Commit],
     }],
 };

@@ -7,6 +7,7 @@ use crate::upgrade::scenario::Condition::{NoAutoDelete, NoStream, Stream, Withou
 use crate::upgrade::scenario::On::Copies;
 use crate::upgrade::scenario::{Scenario, Title, Topic};
 use crate::upgrade::step::Form::*;
+use crate::upgrade::step::Observation::Deliveries;
 use crate::upgrade::step::Step::*;
 use crate::upgrade::step::Way::{Ack, Close};
 use crate::upgrade::step::{CONSUME, Consumer, DECLARE};
@@ -14,7 +15,10 @@ use crate::upgrade::step::{CONSUME, Consumer, DECLARE};
 pub(super) const DELIVERIES: Topic = Topic {
     class: Class::Messages,
     name: "consume",
-    title: Title::Fixed("Ordinary messages are delivered differently"),
+    title: Some((
+        Deliveries,
+        Title::Fixed("Ordinary messages are delivered differently"),
+    )),
     scenarios: &[
         Scenario {
             when: "Consuming messages",
@@ -60,7 +64,7 @@ pub(super) const DELIVERIES: Topic = Topic {
 pub(super) const TRANSACTIONS: Topic = Topic {
     class: Class::Messages,
     name: "transactions",
-    title: Title::Fixed("A transaction has another result"),
+    title: Some((Deliveries, Title::Fixed("A transaction has another result"))),
     scenarios: &[
         Scenario {
             when: "Publishing in transactions",
@@ -100,7 +104,10 @@ pub(super) const TRANSACTIONS: Topic = Topic {
 pub(super) const STREAM_OFFSET: Topic = Topic {
     class: Class::Messages,
     name: "stream-offset",
-    title: Title::Fixed("The reader of a stream begins elsewhere"),
+    title: Some((
+        Deliveries,
+        Title::Fixed("The reader of a stream begins elsewhere"),
+    )),
     scenarios: &[
         Scenario {
             when: "Reading a stream from offset 2",

@@ -5,10 +5,11 @@ use crate::upgrade::argument::Argument::{
     DeadLetterExchange, MaxLength, MaxLengthBytes, MessageTtl, Overflow, SingleActiveConsumer,
 };
 use crate::upgrade::argument::HOUR;
-use crate::upgrade::scenario::Condition::{NoAutoDelete, NoStream, With, Without};
+use crate::upgrade::scenario::Condition::{BothWith, NoAutoDelete, NoStream, With, Without};
 use crate::upgrade::scenario::On::Copies;
 use crate::upgrade::scenario::{Scenario, Title, Topic};
 use crate::upgrade::step::Form::*;
+use crate::upgrade::step::Observation::{DeadLetters, Deliveries};
 use crate::upgrade::step::Step::*;
 use crate::upgrade::step::Way::{Close, Discard, Nack, Recover, Reject};
 use crate::upgrade::step::{CONSUME, DECLARE, SHORT_TTL};
@@ -16,7 +17,10 @@ use crate::upgrade::step::{CONSUME, DECLARE, SHORT_TTL};
 pub(super) const DELIVERY_LIMIT: Topic = Topic {
     class: Class::Messages,
     name: "delivery-limit",
-    title: Title::BeforeResult("A message that keeps being rejected is now"),
+    title: Some((
+        Deliveries,
+        Title::BeforeResult("A message that keeps being rejected is now"),
+    )),
     scenarios: &[
         Scenario {
             when: "Rejecting a message each time",
@@ -34,9 +38,12 @@ pub(super) const DELIVERY_LIMIT: Topic = Topic {
 pub(super) const REPEATED_NACKS: Topic = Topic {
     class: Class::Messages,
     name: "repeated-nacks",
-    title: Title::BeforeResult(
-        "Nacks count differently towards the delivery limit, so a message is now",
-    ),
+    title: Some((
+        Deliveries,
+        Title::BeforeResult(
+            "Nacks count differently towards the delivery limit, so a message is now",
+        ),
+    )),
     scenarios: &[
         Scenario {
             when: "Nacking a message each time",
@@ -54,7 +61,10 @@ pub(super) const REPEATED_NACKS: Topic = Topic {
 pub(super) const DEAD_LETTERS: Topic = Topic {
     class: Class::Messages,
     name: "dead-letters",
-    title: Title::Fixed("Rejected messages are dead-lettered differently"),
+    title: Some((
+        DeadLetters,
+        Title::Fixed("Rejected messages are dead-lettered differently"),
+    )),
     scenarios: &[
         Scenario {
             when: "Reading a rejected message as a dead letter",
@@ -71,7 +81,7 @@ pub(super) const DEAD_LETTERS: Topic = Topic {
         },
         Scenario {
             when: "Retrying three times through dead letters",
-            on: Copies(&[With(DeadLetterExchange)]),
+            on: Copies(&[BothWith(DeadLetterExchange)]),
             steps: &[
                 DECLARE,
                 Publish(1, Plain),
@@ -86,7 +96,7 @@ pub(super) const DEAD_LETTERS: Topic = Topic {
 pub(super) const EXPIRY: Topic = Topic {
     class: Class::Messages,
     name: "expiry",
-    title: Title::Fixed("Other messages expire"),
+    title: Some((Deliveries, Title::Fixed("Other messages expire"))),
     scenarios: &[
         Scenario {
             when: "Letting a message expire",
@@ -126,7 +136,10 @@ pub(super) const EXPIRY: Topic = Topic {
 pub(super) const LENGTH_LIMIT: Topic = Topic {
     class: Class::Messages,
     name: "length-limit",
-    title: Title::Fixed("A queue with a length limit keeps other messages"),
+    title: Some((
+        Deliveries,
+        Title::Fixed("A queue with a length limit keeps other messages"),
+    )),
     scenarios: &[Scenario {
         when: "Publishing 13 messages to a queue for 10",
         on: Copies(&[With(MaxLength)]),
@@ -144,13 +157,14 @@ pub(super) const LENGTH_LIMIT: Topic = Topic {
 pub(super) const REQUEUE_WHEN_FULL: Topic = Topic {
     class: Class::Messages,
     name: "requeue",
-    title: Title::Fixed(
-        "A requeued message takes another place, so a full queue drops another one",
-    ),
+    title: Some((
+        Deliveries,
+        Title::Fixed("A requeued message takes another place in its queue"),
+    )),
     scenarios: &[Scenario {
         when: "Requeueing m1 into a full queue",
         on: Copies(&[
-            With(MaxLength),
+            BothWith(MaxLength),
             Without(Overflow),
             Without(SingleActiveConsumer),
         ]),
@@ -169,7 +183,10 @@ pub(super) const REQUEUE_WHEN_FULL: Topic = Topic {
 pub(super) const BYTE_LIMIT: Topic = Topic {
     class: Class::Messages,
     name: "byte-limit",
-    title: Title::Fixed("A queue with a limit in bytes keeps other messages"),
+    title: Some((
+        Deliveries,
+        Title::Fixed("A queue with a limit in bytes keeps other messages"),
+    )),
     scenarios: &[Scenario {
         when: "Publishing 7 times 2,000 bytes to a queue for 10,000",
         on: Copies(&[With(MaxLengthBytes), NoStream]),

@@ -9,6 +9,7 @@ mod order;
 mod routing;
 
 use super::scenario::Topic;
+pub(super) use answers::DECLARATION;
 
 /// If one cause shows under several topics, the first of them gives the change its name. So a new
 /// topic goes to the end.
@@ -38,4 +39,7 @@ pub(super) static TOPICS: &[Topic] = &[
     answers::LIFETIME,
     answers::TRANSIENT_QUEUES,
     answers::PURGE,
+    answers::EXCLUSIVE_WITH_LOCATOR,
+    answers::TRANSACTION_SIZE,
+    order::RAISED_PREFETCH,
 ];

@@ -2,10 +2,11 @@
 
 use crate::compare::Class;
 use crate::upgrade::argument::Argument::{DeadLetterExchange, MaxLengthBytes};
-use crate::upgrade::scenario::Condition::{NoAutoDelete, NoStream, With};
+use crate::upgrade::scenario::Condition::{Classic, NoAutoDelete, NoStream, With};
 use crate::upgrade::scenario::On::Copies;
 use crate::upgrade::scenario::{Scenario, Title, Topic};
 use crate::upgrade::step::Form::*;
+use crate::upgrade::step::Observation::{DeadLetters, Deliveries};
 use crate::upgrade::step::Step::*;
 use crate::upgrade::step::Way::{Close, Nack, Recover, Reject};
 use crate::upgrade::step::{CONSUME, Consumer, DECLARE};
@@ -13,7 +14,10 @@ use crate::upgrade::step::{CONSUME, Consumer, DECLARE};
 pub(super) const REQUEUE: Topic = Topic {
     class: Class::Order,
     name: "requeue",
-    title: Title::Fixed("A requeued message takes another place in its queue"),
+    title: Some((
+        Deliveries,
+        Title::Fixed("A requeued message takes another place in its queue"),
+    )),
     scenarios: &[
         Scenario {
             when: "Requeueing with basic.reject",
@@ -101,7 +105,10 @@ pub(super) const REQUEUE: Topic = Topic {
 pub(super) const PRIORITIES: Topic = Topic {
     class: Class::Order,
     name: "priorities",
-    title: Title::Fixed("Messages with priorities come in another order"),
+    title: Some((
+        Deliveries,
+        Title::Fixed("Messages with priorities come in another order"),
+    )),
     scenarios: &[Scenario {
         when: "Publishing with the priorities 1, none, 3, 5, 9, 7",
         on: Copies(&[NoStream]),
@@ -117,7 +124,10 @@ pub(super) const PRIORITIES: Topic = Topic {
 pub(super) const OVERFLOW: Topic = Topic {
     class: Class::Order,
     name: "overflow",
-    title: Title::Fixed("Messages that overflow together are dead-lettered in another order"),
+    title: Some((
+        DeadLetters,
+        Title::Fixed("Messages that overflow together are dead-lettered differently"),
+    )),
     scenarios: &[Scenario {
         when: "Pushing out three messages with a large one",
         on: Copies(&[With(MaxLengthBytes), With(DeadLetterExchange)]),
@@ -136,7 +146,10 @@ pub(super) const OVERFLOW: Topic = Topic {
 pub(super) const CONSUMERS: Topic = Topic {
     class: Class::Order,
     name: "consumers",
-    title: Title::Fixed("Consumers share a queue differently"),
+    title: Some((
+        Deliveries,
+        Title::Fixed("Consumers share a queue differently"),
+    )),
     scenarios: &[
         Scenario {
             when: "Sharing a queue between two consumers",
@@ -161,7 +174,10 @@ pub(super) const CONSUMERS: Topic = Topic {
 pub(super) const CONSUMER_PRIORITY: Topic = Topic {
     class: Class::Order,
     name: "consumer-priority",
-    title: Title::Fixed("Messages go to a consumer with another priority"),
+    title: Some((
+        Deliveries,
+        Title::Fixed("Messages go to a consumer with another priority"),
+    )),
     scenarios: &[Scenario {
         when: "Adding consumer B with a higher priority",
         on: Copies(&[NoStream]),
@@ -178,7 +194,10 @@ pub(super) const CONSUMER_PRIORITY: Topic = Topic {
 pub(super) const GLOBAL_PREFETCH: Topic = Topic {
     class: Class::Order,
     name: "global-prefetch",
-    title: Title::Fixed("Consumers under a global prefetch limit hold other messages"),
+    title: Some((
+        Deliveries,
+        Title::Fixed("Consumers under a global prefetch limit hold other messages"),
+    )),
     scenarios: &[Scenario {
         when: "Adding two consumers under a global prefetch of 2",
         on: Copies(&[]),
@@ -188,6 +207,30 @@ pub(super) const GLOBAL_PREFETCH: Topic = Topic {
             GlobalPrefetch(2),
             CONSUME,
             CONSUME,
+            Collect,
+        ],
+    }],
+};
+
+/// Celery does this when its pool grows, and for each task that waits for its time.
+pub(super) const RAISED_PREFETCH: Topic = Topic {
+    class: Class::Order,
+    name: "raised-prefetch",
+    title: Some((
+        Deliveries,
+        Title::Fixed("A consumer whose global prefetch limit is raised gets other messages"),
+    )),
+    scenarios: &[Scenario {
+        when: "Raising the global prefetch of a running consumer from 2 to 5",
+        on: Copies(&[Classic]),
+        steps: &[
+            DECLARE,
+            Publish(6, Plain),
+            GlobalPrefetch(2),
+            CONSUME,
+            Receive,
+            Receive,
+            GlobalPrefetch(5),
             Collect,
         ],
     }],

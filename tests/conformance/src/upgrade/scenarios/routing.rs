@@ -1,16 +1,17 @@
 //! Whether a message reaches its queue: exchanges and sizes.
 
 use crate::compare::Class;
-use crate::upgrade::scenario::On::PlainQueue;
+use crate::upgrade::scenario::On::{PlainQueue, PlainQueueForBindings};
 use crate::upgrade::scenario::{Scenario, Title, Topic};
 use crate::upgrade::step::Form::*;
+use crate::upgrade::step::Observation::Deliveries;
 use crate::upgrade::step::Step::*;
 use crate::upgrade::step::{CONSUME, DECLARE, MIB};
 
 pub(super) const ROUTING: Topic = Topic {
     class: Class::Messages,
     name: "routing",
-    title: Title::Fixed("Messages are routed differently"),
+    title: Some((Deliveries, Title::Fixed("Messages are routed differently"))),
     scenarios: &[
         Scenario {
             when: "Routing through a direct exchange",
@@ -38,7 +39,7 @@ pub(super) const ROUTING: Topic = Topic {
         },
         Scenario {
             when: "Binding with three # in one key",
-            on: PlainQueue,
+            on: PlainQueueForBindings,
             steps: &[
                 DECLARE,
                 Bind("topic", "#.a.#.b.#"),
@@ -77,7 +78,7 @@ pub(super) const ROUTING: Topic = Topic {
 pub(super) const MESSAGE_SIZE: Topic = Topic {
     class: Class::Messages,
     name: "message-size",
-    title: Title::Fixed("Large messages are treated differently"),
+    title: None,
     scenarios: &[
         Scenario {
             when: "Publishing a body of 1 MiB",
@@ -95,7 +96,7 @@ pub(super) const MESSAGE_SIZE: Topic = Topic {
 pub(super) const FRAME_MAX: Topic = Topic {
     class: Class::Messages,
     name: "frame-max",
-    title: Title::Fixed("Small frames are treated differently"),
+    title: None,
     scenarios: &[Scenario {
         when: "Connecting with a frame_max of 4096",
         on: PlainQueue,

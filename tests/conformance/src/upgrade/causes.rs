@@ -1,48 +1,10 @@
 //! Folds the differences of all trials into one change for each cause.
 
-use std::collections::BTreeSet;
-
-use serde::Serialize;
-
+use super::change::{Case, Change, Evidence, Severity};
 use super::difference::{Difference, Effect};
 use super::scenario::Title;
-use crate::compare::{Class, Kind};
-
-/// An entry of the report.
-#[derive(Debug, Serialize)]
-pub(crate) struct Change {
-    pub(crate) kind: Kind,
-    pub(crate) title: String,
-    pub(crate) cases: Vec<Case>,
-}
-
-#[derive(Debug, Serialize)]
-pub(crate) struct Case {
-    /// What the application does, in one or more scenarios.
-    pub(crate) when: Vec<String>,
-    pub(crate) before: String,
-    pub(crate) now: String,
-    /// Empty for a scenario that is not about particular queues.
-    pub(crate) queues: BTreeSet<String>,
-}
-
-/// The worst come first. The order within each is that of the trials.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Severity {
-    Loss,
-    Refusal,
-    Other(Class),
-}
-
-impl Severity {
-    fn of(kind: &Kind) -> Self {
-        match kind.class {
-            Class::Messages => Self::Loss,
-            Class::Answer => Self::Refusal,
-            class => Self::Other(class),
-        }
-    }
-}
+use super::step::Observation;
+use crate::compare::Class;
 
 /// The differences that have one cause. The first, which is the worst, names it.
 struct Cause<'a> {
@@ -65,8 +27,8 @@ pub(super) fn fold(mut differences: Vec<Difference<'_>>) -> Vec<Change> {
     causes.into_iter().map(Cause::into_change).collect()
 }
 
-impl Cause<'_> {
-    fn first(&self) -> &Difference<'_> {
+impl<'a> Cause<'a> {
+    fn first(&self) -> &Difference<'a> {
         &self.differences[0]
     }
 
@@ -80,17 +42,48 @@ impl Cause<'_> {
     }
 
     fn title(&self) -> String {
-        let Difference { when, now, .. } = self.first();
-        match &self.first().effect {
-            Effect::NowRefused => format!("{when} is now refused"),
-            Effect::RefusedDifferently => format!("{when} is refused differently"),
-            Effect::NowWorks => format!("{when} now works"),
+        let effect = &self.first().effect;
+        if self.differences.iter().any(|other| other.effect != *effect) {
+            return self.say_of_scenarios("has another result");
+        }
+
+        match effect {
+            Effect::NowRefused => self.say_of_scenarios("is now refused"),
+            Effect::RefusedDifferently => self.say_of_scenarios("is refused differently"),
+            Effect::NowWorks => self.say_of_scenarios("now works"),
             Effect::MessageMissing => "A message no longer arrives".to_owned(),
             Effect::OtherDetail(name) => format!("Deliveries differ in {name}"),
-            Effect::OtherResult(Title::None) => String::new(),
-            Effect::OtherResult(Title::Fixed(title)) => (*title).to_owned(),
-            Effect::OtherResult(Title::BeforeResult(words)) => format!("{words} {now}"),
+            Effect::Expected(Title::Fixed(title)) => (*title).to_owned(),
+            Effect::Expected(Title::BeforeResult(words)) => {
+                let results = self.distinct(|difference| &difference.now);
+                format!("{words} {}", results.join(", or "))
+            }
+            Effect::Other(observation) => self.say_of_scenarios(match observation {
+                Observation::Confirms => "gives the publisher other answers",
+                Observation::Deliveries => "gives the consumers other messages",
+                Observation::DeadLetters => "gives other dead letters",
+                Observation::Count => "gives another count",
+            }),
         }
+    }
+
+    fn say_of_scenarios(&self, predicate: &str) -> String {
+        let when = &self.first().when;
+        match self.distinct(|difference| &difference.when).len() - 1 {
+            0 => format!("{when} {predicate}"),
+            1 => format!("{when} {predicate}, like 1 other scenario"),
+            others => format!("{when} {predicate}, like {others} other scenarios"),
+        }
+    }
+
+    fn distinct<'s>(&'s self, part: fn(&'s Difference<'a>) -> &'s String) -> Vec<&'s str> {
+        let mut texts = Vec::new();
+        for text in self.differences.iter().map(part) {
+            if !texts.contains(&text.as_str()) {
+                texts.push(text.as_str());
+            }
+        }
+        texts
     }
 
     fn into_change(self) -> Change {
@@ -101,11 +94,19 @@ impl Cause<'_> {
             when: vec![difference.when],
             before: difference.before,
             now: difference.now,
-            queues: difference.queues.iter().cloned().collect(),
+            queues: difference.concerned.queues.iter().cloned().collect(),
+            bindings: difference.concerned.bindings.cloned(),
         });
         let cases = merge(cases, |one, other| one.when == other.when);
-        let cases = merge(cases, |one, other| one.queues == other.queues);
-        Change { kind, title, cases }
+        let cases = merge(cases, |one, other| {
+            one.queues == other.queues && one.bindings == other.bindings
+        });
+        Change {
+            kind,
+            title,
+            evidence: Evidence::Tried,
+            cases,
+        }
     }
 }
 

@@ -1,0 +1,63 @@
+//! Makes the shape of a queue's private copy. The command cannot set a policy, so the copy gets
+//! arguments in place of the policy's keys.
+
+use amqp_broker::ExportedQueue;
+
+use super::argument::Argument;
+use super::rules::{Series, Source};
+use super::shape::{Flag, Shape, TYPE};
+use super::side::Effective;
+
+/// Tells in words what the copy leaves out. `exporter` has the rules of the node that the queue
+/// was declared on.
+pub(super) fn shape(
+    queue: &ExportedQueue,
+    effective: &Effective<'_>,
+    exporter: Series,
+    mut leave_out: impl FnMut(String),
+) -> Shape {
+    let mut shape = Shape {
+        queue_type: Some(effective.queue_type),
+        ..Shape::default()
+    };
+    if !queue.declaration.durable {
+        shape.flags.insert(Flag::Transient);
+    }
+    if queue.declaration.auto_delete {
+        shape.flags.insert(Flag::AutoDelete);
+    }
+
+    for (key, value) in &queue.declaration.arguments {
+        let key = key.to_string_lossy();
+        if key == TYPE || value.as_bool() == Some(false) {
+            continue;
+        }
+
+        // If the exporter refuses a double, the file has it from a template, and means an integer.
+        let copied = Argument::named(&key).and_then(|argument| {
+            let value = match exporter.checks_type_of(&key) {
+                true => argument.copy(&value),
+                false => argument.copy_with_type(&queue.written_arguments.get(&*key)?),
+            };
+            Some((argument, value?))
+        });
+        match copied {
+            Some((argument, value)) => _ = shape.arguments.insert(argument, value),
+            None => leave_out(format!("the argument {key}")),
+        }
+    }
+
+    for (key, value) in &effective.policy {
+        let argument = Argument::for_policy_key(key);
+        let Some((argument, value)) = argument.zip(argument.and_then(|known| known.copy(value)))
+        else {
+            leave_out(format!("the policy key {key}"));
+            continue;
+        };
+        let setting = effective.settings.get(key);
+        if setting.is_some_and(|setting| setting.source == Source::Policy) {
+            shape.arguments.insert(argument, value);
+        }
+    }
+    shape
+}

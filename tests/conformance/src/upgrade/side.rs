@@ -1,0 +1,182 @@
+//! The two sides of a comparison, as far as they decide what becomes of an exported queue.
+
+use std::collections::BTreeMap;
+
+use amqp_broker::{Export, ExportedPolicy, ExportedQueue};
+use amqp_codec::Value;
+
+use super::rules::{Chosen, QueueType, Series, Setting};
+use super::shape::TYPE;
+
+/// What a broker has told about itself.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Side {
+    /// The series of RabbitMQ that the broker is, or imitates. `None` for another product.
+    pub(super) series: Option<Series>,
+    pub(super) is_imitation: bool,
+    /// The type of a durable queue that is declared without one. `None` if the broker was silent.
+    pub(crate) default_type: Option<QueueType>,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Sides {
+    pub(crate) old: Side,
+    pub(crate) new: Side,
+    pub(crate) classic_queues: ClassicQueues,
+}
+
+/// What the operator does with classic queues.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum ClassicQueues {
+    #[default]
+    Stay,
+    BecomeQuorumQueues,
+}
+
+/// An exported queue on both sides.
+pub(super) struct Queue<'e> {
+    pub(super) exported: &'e ExportedQueue,
+    /// The policies whose pattern matches its name.
+    pub(super) matching: Vec<&'e ExportedPolicy>,
+    /// The policies that would count if they matched, which we cannot tell.
+    pub(super) undecided: Vec<&'e ExportedPolicy>,
+    pub(super) old: Effective<'e>,
+    pub(super) new: Effective<'e>,
+}
+
+/// What one side makes of a queue.
+pub(super) struct Effective<'e> {
+    pub(super) queue_type: QueueType,
+    pub(super) chosen: Chosen<'e>,
+    /// The policy and the operator policy together.
+    pub(super) policy: BTreeMap<String, Value<'static>>,
+    pub(super) settings: BTreeMap<String, Setting>,
+}
+
+impl Side {
+    pub(super) fn assumed_default_type(self) -> QueueType {
+        self.default_type.unwrap_or(QueueType::Classic)
+    }
+
+    /// Whether an argument that names a missing exchange keeps a policy from sending dead letters
+    /// or unroutable messages elsewhere, and changes nothing else.
+    pub(super) fn lets_arguments_stop_forwarding(self) -> bool {
+        self.series.is_some()
+    }
+}
+
+impl Sides {
+    /// Whether an exported queue can have other settings on the new side than on the old one.
+    pub(super) fn differ(&self) -> bool {
+        self.brokers_differ() || self.classic_queues != ClassicQueues::Stay
+    }
+
+    fn brokers_differ(&self) -> bool {
+        self.old.series != self.new.series
+            || self.old.assumed_default_type() != self.new.assumed_default_type()
+    }
+
+    /// The rules of the old side, and of the new one. We do not know those of another product, so
+    /// such a broker gets the rules of the other side, and no difference is made up.
+    pub(super) fn rules(&self) -> [Series; 2] {
+        let known = self.old.series.or(self.new.series).unwrap_or(Series::V4_0);
+        [self.old, self.new].map(|side| side.series.unwrap_or(known))
+    }
+
+    /// # Errors
+    /// The name of the queue's type, if that belongs to a plugin.
+    pub(super) fn resolve<'e>(
+        &self,
+        export: &'e Export,
+        exported: &'e ExportedQueue,
+    ) -> Result<Queue<'e>, &'e str> {
+        let [old_type, new_type] = self.types(export, exported)?;
+        let name = exported.declaration.queue.to_string_lossy();
+        let matches = export.policies_matching(&exported.virtual_host, &name);
+
+        let [old_rules, new_rules] = self.rules();
+        let old = Effective::new(old_rules, old_type, exported, &matches.matching);
+        let new = Effective::new(new_rules, new_type, exported, &matches.matching);
+
+        let mut undecided = matches.undecided;
+        undecided.retain(|policy| {
+            old.would_yield_to(old_rules, policy) || new.would_yield_to(new_rules, policy)
+        });
+        Ok(Queue {
+            exported,
+            matching: matches.matching,
+            undecided,
+            old,
+            new,
+        })
+    }
+
+    /// An import ignores the key `type`, and so does an application that declares the queue. So a
+    /// queue without `x-queue-type` gets the default type on another broker.
+    fn types<'e>(
+        &self,
+        export: &'e Export,
+        queue: &'e ExportedQueue,
+    ) -> Result<[QueueType; 2], &'e str> {
+        let named = |name: &'e str| QueueType::named(name).ok_or(name);
+        let default_on = |side: Side| {
+            let of_host = export.default_queue_types.get(&queue.virtual_host);
+            let default = of_host.map_or(Ok(side.assumed_default_type()), |name| named(name));
+            default.map(|default| default.for_declaration(&queue.declaration))
+        };
+
+        let argument = type_argument(queue);
+        let old = match argument.or(queue.written_type.as_deref()) {
+            Some(name) => named(name)?,
+            None => default_on(self.old)?,
+        };
+        // A file that was written by hand can have a `type` that no default explains.
+        let is_by_default =
+            argument.is_none() && (old == QueueType::Classic || default_on(self.old) == Ok(old));
+
+        let new = match self.classic_queues {
+            ClassicQueues::BecomeQuorumQueues if old == QueueType::Classic => QueueType::Quorum,
+            _ if is_by_default && self.brokers_differ() => default_on(self.new)?,
+            _ => old,
+        };
+        Ok([old, new])
+    }
+}
+
+/// The queue's `x-queue-type`. Some versions of RabbitMQ store a missing one as "undefined".
+pub(super) fn type_argument(queue: &ExportedQueue) -> Option<&str> {
+    let argument = queue.declaration.arguments.get_str(TYPE);
+    argument.filter(|name| *name != "undefined")
+}
+
+impl<'e> Effective<'e> {
+    pub(super) fn new(
+        rules: Series,
+        queue_type: QueueType,
+        queue: &ExportedQueue,
+        matching: &[&'e ExportedPolicy],
+    ) -> Self {
+        let chosen = rules.choose(queue_type, matching);
+        let policy = rules.effective_policy(&chosen);
+        Self {
+            settings: rules.settings(queue_type, &queue.declaration.arguments, &policy),
+            queue_type,
+            chosen,
+            policy,
+        }
+    }
+
+    /// The policy and the operator policy that the copy follows.
+    pub(super) fn policies(&self) -> impl Iterator<Item = &'e ExportedPolicy> {
+        let lists = [&self.chosen.policies, &self.chosen.operator_policies];
+        lists.into_iter().filter_map(|tied| tied.last().copied())
+    }
+
+    /// Whether the queue could get this policy in place of its own, if the pattern matched.
+    fn would_yield_to(&self, rules: Series, other: &ExportedPolicy) -> bool {
+        let outranks = |own: &ExportedPolicy| {
+            own.is_operator_policy == other.is_operator_policy && own.priority > other.priority
+        };
+        rules.applies(other, self.queue_type) && !self.policies().any(outranks)
+    }
+}

@@ -1,0 +1,63 @@
+//! Asks a broker for its series and its default queue type. That needs no management API.
+
+use std::time::Duration;
+
+use amqp_codec::Table;
+use tokio::time::timeout;
+
+use super::application::Application;
+use super::rules::{QueueType, Series};
+use super::shape::Shape;
+use super::side::Side;
+use super::step::{DECLARE, Step};
+use crate::fuzz::Broker;
+
+/// # Errors
+/// What stops the whole run.
+pub(crate) async fn survey(broker: &Broker<'_>) -> Result<Side, String> {
+    let cannot_open = |failure| format!("{}: {failure}", broker.target);
+    let connection = broker.open().await.map_err(cannot_open)?;
+    let opened = connection.opened();
+    let mut side = opened.map_or_else(Side::default, |opened| {
+        described_by(&opened.start.server_properties)
+    });
+    // The connection ends either way.
+    let _ = timeout(connection.patience(), connection.close()).await;
+
+    side.default_type = default_type(broker).await?;
+    Ok(side)
+}
+
+fn described_by(properties: &Table<'_>) -> Side {
+    let imitated = properties.get_str("behaves_like");
+    let version = match properties.get_str("product") {
+        Some("RabbitMQ") => properties.get_str("version"),
+        _ => imitated.and_then(|name| name.strip_prefix("RabbitMQ ")),
+    };
+    Side {
+        series: version.and_then(series),
+        is_imitation: imitated.is_some(),
+        ..Side::default()
+    }
+}
+
+fn series(version: &str) -> Option<Series> {
+    let mut numbers = version.split('.').map(|number| number.parse().ok());
+    Some(Series::new(numbers.next()??, numbers.next()??))
+}
+
+/// No answer tells a queue's type, but a broker refuses to declare the queue again with another.
+/// One that refuses each type has no types, or no durable queues, which the scenarios then show.
+async fn default_type(broker: &Broker<'_>) -> Result<Option<QueueType>, String> {
+    for queue_type in QueueType::ALL {
+        let steps = [DECLARE, Step::DeclareAs(queue_type)];
+        let application =
+            Application::new(broker, Side::default(), &Shape::default(), Duration::ZERO);
+        match application.play(broker, &steps).await?.failure() {
+            None => return Ok(Some(queue_type)),
+            Some(failure) if failure.is_silence() => return Ok(None),
+            Some(_) => {}
+        }
+    }
+    Ok(Some(QueueType::Classic))
+}
