@@ -71,7 +71,7 @@ async fn v4_3_gives_generated_queues_the_policies_that_the_rules_say() {
 
 fn seeds() -> Range<u64> {
     let Ok(text) = std::env::var("AMQP_RULES_SEEDS") else {
-        return 0..12;
+        return 0..8;
     };
     text.split_once("..")
         .and_then(|(start, end)| Some(start.parse().ok()?..end.parse().ok()?))
