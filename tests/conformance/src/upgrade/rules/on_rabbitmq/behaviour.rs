@@ -65,6 +65,7 @@ async fn v4_3_goes_by_the_settings_that_the_rules_say() {
         .filter_map(std::future::ready)
         .collect()
         .await;
+    // These run here to save the start of another node.
     mismatches.extend(declarations::compare(&node).await);
 
     eprintln!("RabbitMQ {}: {} cases", node.series, cases.len());

@@ -188,7 +188,9 @@ fn values_by_key() -> Map<String, Json> {
             {"ha-mode": "exactly", "ha-params": 3, "ha-sync-mode": "automatic"},
             {"ha-mode": "nodes", "ha-params": ["rabbit@localhost"], "ha-sync-mode": "manual"}
         ],
-        "ha-params": [2, {"ha-mode": "all", "ha-params": 2}, {"ha-mode": "exactly", "ha-params": 1}],
+        "ha-params": [
+            2, {"ha-mode": "all", "ha-params": 2}, {"ha-mode": "exactly", "ha-params": 1}
+        ],
         "ha-promote-on-failure": ["always", {"ha-mode": "all", "ha-promote-on-failure": "always"}],
         "ha-promote-on-shutdown": [{"ha-mode": "all", "ha-promote-on-shutdown": "when-synced"}],
         "ha-sync-batch-size": [50, {"ha-mode": "all", "ha-sync-batch-size": 50}],
