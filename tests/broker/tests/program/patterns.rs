@@ -18,7 +18,7 @@ fn names<'e>(policies: impl IntoIterator<Item = &'e ExportedPolicy>) -> Vec<&'e 
 #[test]
 fn an_export_has_what_the_file_says() {
     let file = json!({
-        "vhosts": [{"name": "/", "default_queue_type": "quorum"}],
+        "vhosts": [{"name": "/", "metadata": {"default_queue_type": "quorum"}}],
         "parameters": [{"component": "operator_policy", "name": "twice", "value": {"pattern": "^x", "definition": {}}}],
         "policies": [
             policy("twice", "^old", 1),

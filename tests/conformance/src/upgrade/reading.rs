@@ -42,12 +42,8 @@ impl<'e> Reading<'e> {
         self.default_type(queue, name);
         self.settings(queue, name);
         self.settings_after_import(queue, name);
-        if queue.new.queue_type == queue.old.queue_type {
-            for policy in queue.old.policies() {
-                self.mirroring(policy, Some(name));
-            }
-        }
         for policy in queue.old.policies() {
+            self.mirroring(policy, Some(name));
             self.import(policy, Some(name));
         }
         for chosen in [&queue.old.chosen, &queue.new.chosen] {

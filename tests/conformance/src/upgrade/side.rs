@@ -8,6 +8,9 @@ use amqp_codec::Value;
 use super::rules::{Chosen, QueueType, Series, Setting};
 use super::shape::TYPE;
 
+/// Some versions of RabbitMQ store this in place of a missing `x-queue-type`.
+const UNDEFINED: &str = "undefined";
+
 /// What a broker has told about itself.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Side {
@@ -128,6 +131,10 @@ impl Sides {
         let argument = type_argument(queue);
         let old = match argument.or(queue.written_type.as_deref()) {
             Some(name) => named(name)?,
+            // The file has this default outside the metadata of the virtual host.
+            None if !["classic", UNDEFINED].contains(&&*queue.queue_type) => {
+                named(&queue.queue_type)?
+            }
             None => default_on(self.old)?,
         };
         // A file that was written by hand can have a `type` that no default explains.
@@ -143,10 +150,10 @@ impl Sides {
     }
 }
 
-/// The queue's `x-queue-type`. Some versions of RabbitMQ store a missing one as "undefined".
+/// The queue's `x-queue-type`.
 pub(super) fn type_argument(queue: &ExportedQueue) -> Option<&str> {
     let argument = queue.declaration.arguments.get_str(TYPE);
-    argument.filter(|name| *name != "undefined")
+    argument.filter(|name| *name != UNDEFINED)
 }
 
 impl<'e> Effective<'e> {

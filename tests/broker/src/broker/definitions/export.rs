@@ -27,7 +27,8 @@ pub struct Export {
     pub exchanges: Vec<ExportedExchange>,
     /// In the order of the file, without those of the default exchange and of `amq.rabbitmq.log`.
     pub bindings: Vec<ExportedBinding>,
-    /// The default queue type of each virtual host for which the file gives one.
+    /// The default queue type of each virtual host whose `metadata` has one. RabbitMQ's import
+    /// ignores a `default_queue_type` beside the `metadata`, which 4.0 exports for every virtual host.
     pub default_queue_types: BTreeMap<String, String>,
     /// The patterns of `policies`, by virtual host.
     patterns: HashMap<String, Vec<IndexedPattern>>,
@@ -136,7 +137,7 @@ impl Export {
             &mut Vec::new(),
         )?;
 
-        let mut reader = ExportReader::new(file.ignored_policies);
+        let mut reader = ExportReader::new(file.ignored_policies, file.imported_default_types);
         reader.add_policies(file.policies);
         // Queues depend on policies and default types. All else keeps the order of the file.
         file.items.sort_by_key(|item| item.step.rank() > 0);
@@ -181,25 +182,28 @@ struct ExportReader {
     export: Export,
     /// The policies that the in-memory broker accepts, by virtual host.
     hosts: HashMap<String, Policies>,
+    /// Also those that are beside the `metadata` of their virtual hosts.
+    default_types: HashMap<String, String>,
     /// The labels of the policies that are already listed as undecided.
     undecided: HashSet<String>,
     work: MatchingWork,
 }
 
 impl ExportReader {
-    fn new(ignored_policies: Vec<String>) -> Self {
+    fn new(ignored_policies: Vec<String>, default_queue_types: BTreeMap<String, String>) -> Self {
         let export = Export {
             queues: Vec::new(),
             ignored_policies,
             policies: Vec::new(),
             exchanges: Vec::new(),
             bindings: Vec::new(),
-            default_queue_types: BTreeMap::new(),
+            default_queue_types,
             patterns: HashMap::new(),
         };
         Self {
             export,
             hosts: HashMap::new(),
+            default_types: HashMap::new(),
             undecided: HashSet::new(),
             work: MatchingWork::default(),
         }
@@ -229,7 +233,7 @@ impl ExportReader {
     fn add(&mut self, Item { host, label, step }: Item) -> Result<(), DefinitionsError> {
         let export = &mut self.export;
         match step {
-            Step::DefaultQueueType(name) => _ = export.default_queue_types.insert(host, name),
+            Step::DefaultQueueType(name) => _ = self.default_types.insert(host, name),
             Step::Policy(policy) => {
                 if let Err(refusal) = self.hosts.entry(host).or_default().add(policy) {
                     export
@@ -242,7 +246,7 @@ impl ExportReader {
                 written_arguments,
                 written_type,
             } => {
-                let default_type = export.default_queue_types.get(&host).map(String::as_str);
+                let default_type = self.default_types.get(&host).map(String::as_str);
                 let takes_default = declare.durable && !declare.auto_delete;
                 let argument = declare.arguments.get_str("x-queue-type");
                 let queue_type = argument

@@ -198,12 +198,15 @@ impl Reader<'_> {
     fn host_settings(&mut self, name: String, item: &mut Object) -> Result<String, String> {
         let label = format!("virtual host {name:?}");
         let mut metadata = item.object("metadata")?;
-        let kinds: [Option<String>; 2] = [
-            metadata.get("default_queue_type")?,
-            item.get("default_queue_type")?,
-        ];
         // Some versions export a missing type as "undefined".
-        if let Some(kind) = kinds.into_iter().flatten().find(|kind| kind != "undefined") {
+        let is_given = |kind: &String| kind != "undefined";
+        let imported = metadata.get("default_queue_type")?.filter(is_given);
+        let beside_metadata = item.get("default_queue_type")?.filter(is_given);
+        if let Some(kind) = &imported {
+            let types = &mut self.definitions.imported_default_types;
+            types.insert(name.clone(), kind.clone());
+        }
+        if let Some(kind) = imported.or(beside_metadata) {
             self.add(&name, &label, Step::DefaultQueueType(kind));
         }
         self.limits(&label, item)?;

@@ -83,6 +83,8 @@ pub(super) struct Definitions {
     /// Every policy, with its pattern if that is supported.
     policies: Vec<(ExportedPolicy, Option<Pattern>)>,
     patterns: Compiler,
+    /// The default queue types that are in the `metadata` of their virtual hosts.
+    imported_default_types: BTreeMap<String, String>,
     /// An export has no users, so it need not compile their patterns.
     skips_permissions: bool,
 }

@@ -184,7 +184,9 @@ fn each_side_gives_a_queue_its_own_type() {
         sides.old.default_type = Some(old);
         sides.new.default_type = Some(new);
         queue["name"] = "q".into();
-        let hosts = json!([{"name": "/", "default_queue_type": of_host}]);
+        // RabbitMQ 4.0 exports the key beside the metadata, and no import reads it.
+        let metadata = json!({"default_queue_type": of_host});
+        let hosts = json!([{"name": "/", "metadata": metadata, "default_queue_type": "classic"}]);
 
         let found = inventory(&json!({"vhosts": hosts, "queues": [queue]}), sides);
         assert_eq!(copies(&found), types, "{queue}");
@@ -371,6 +373,19 @@ fn policies_are_matched_again_for_a_quorum_queue() {
         ["classic x-max-length=10", "quorum x-delivery-limit=5"]
     );
     assert_eq!(names(&found), ["messages:effective-settings q"]);
+}
+
+#[test]
+fn a_quorum_queue_takes_reject_publish_dlx_for_drop_head() {
+    let queue = json!({"name": "q", "arguments": {"x-overflow": "reject-publish-dlx"}});
+    let mut sides = sides(Series::V4_3, Series::V4_3);
+    sides.classic_queues = ClassicQueues::BecomeQuorumQueues;
+    assert_eq!(
+        read(&inventory(&json!({"queues": [queue]}), sides)),
+        [
+            r#"messages:effective-settings | x-overflow = "reject-publish-dlx" | x-overflow = "drop-head" | q"#
+        ]
+    );
 }
 
 #[test]

@@ -58,7 +58,7 @@ impl Finding {
             Self::Mirroring => "Classic queues are no longer mirrored",
             Self::OtherSettings => "Policies and arguments give a queue other settings",
             Self::OtherSettingsAfterImport => {
-                "Removing the refused keys gives a queue other settings"
+                "Removing the keys that the import refuses gives a queue other settings"
             }
             Self::EqualPriority => "Policies have the same priority, so another one can win",
             Self::UndecidedPolicy => "A policy may match, but its pattern could not be evaluated",

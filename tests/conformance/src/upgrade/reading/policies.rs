@@ -8,6 +8,7 @@ use super::Reading;
 use super::findings::{Finding, Text};
 use crate::upgrade::names;
 use crate::upgrade::rules::{QueueType, is_mirroring_key};
+use crate::upgrade::side::ClassicQueues;
 
 /// A case names so many policies of equal priority.
 const TIED_MAX: usize = 8;
@@ -18,7 +19,8 @@ impl Reading<'_> {
         let Some(mode) = policy.definition.get_str("ha-mode") else {
             return;
         };
-        if old.has_mirroring() && !new.has_mirroring() {
+        let stays_classic = self.sides.classic_queues == ClassicQueues::Stay;
+        if stays_classic && old.has_mirroring() && !new.has_mirroring() {
             let text = Text {
                 when: format!("Under the {}", names::of_policy(policy)),
                 before: format!("mirrored, with ha-mode = {mode}"),

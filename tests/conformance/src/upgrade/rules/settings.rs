@@ -11,7 +11,7 @@ use super::{QueueType, Series};
 /// The value that a queue goes by.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Setting {
-    /// As it was written. An argument whose type the broker does not check can have any type.
+    /// As it was written, unless the type takes it for another. An argument whose type the broker does not check can have any type.
     pub value: Value<'static>,
     pub source: Source,
 }
@@ -58,6 +58,14 @@ impl Series {
             if let Some(setting) = winner.decide(argument, policy.get(key)) {
                 settings.insert(key.to_owned(), setting);
             }
+        }
+
+        // A quorum queue accepts this value, and then drops its oldest messages.
+        if let Some(overflow) = settings.get_mut("overflow")
+            && queue_type == QueueType::Quorum
+            && overflow.value.as_str() == Some("reject-publish-dlx")
+        {
+            overflow.value = "drop-head".into();
         }
 
         for (key, prerequisite) in PREREQUISITES {
