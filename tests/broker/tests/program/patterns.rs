@@ -162,16 +162,21 @@ fn patterns_that_are_too_large_are_refused() {
     }
 }
 
-#[tokio::test]
-async fn too_much_matching_is_refused() {
-    // Each match is charged for all states of the pattern, although it visits few.
-    let name = |number: u32| format!("{number:0>200}");
-    let queues = (0..100).map(|number| json!({"name": name(number)}));
+#[test]
+fn patterns_with_many_states_load_if_their_matches_visit_few() {
+    let queues = (0..100).map(|number| json!({"name": format!("{number:0>200}")}));
     let file = json!({"policies": [policy("p", r"^([a-z]{300}){300}", 0)], "queues": Vec::from_iter(queues)});
-    let expected = DefinitionsError::MatchingTooSlow(format!(r#"queue "{}" in "/""#, name(0)));
+    assert_eq!(
+        Export::read(file.to_string()).unwrap().ignored_policies,
+        [""; 0]
+    );
+}
 
-    assert_eq!(Export::read(file.to_string()).unwrap_err(), expected);
-    let builder = Broker::builder().definitions(file.to_string()).unwrap();
-    let error = builder.start_partial().await.unwrap_err();
-    assert_eq!(error.downcast::<DefinitionsError>().unwrap(), expected);
+#[test]
+fn a_policy_has_at_most_100_keys() {
+    for (count, is_read) in [(100, true), (101, false)] {
+        let keys = serde_json::Map::from_iter((0..count).map(|key| (key.to_string(), json!(1))));
+        let file = json!({"policies": [{"name": "p", "pattern": "", "definition": keys}]});
+        assert_eq!(Export::read(file.to_string()).is_ok(), is_read);
+    }
 }

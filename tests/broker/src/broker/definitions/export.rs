@@ -7,7 +7,7 @@ use amqp_codec::{ShortStr, Table, exchange, queue};
 use super::super::access::Users;
 use super::super::host::Policies;
 use super::super::pattern::{Matcher, Pattern, Verdict};
-use super::{Definitions, DefinitionsError, Item, MatchingWork, Step, read};
+use super::{Deadline, Definitions, DefinitionsError, Item, Step, read};
 
 /// The topology and the policies of a definitions file. It has nothing about users.
 #[derive(Debug, Clone)]
@@ -123,14 +123,18 @@ impl Export {
     ///
     /// # Errors
     /// The content or the patterns of its policies are too large, matching them against its queues
-    /// takes too long, or it is not a well-formed definitions file.
+    /// and exchanges takes more than a minute, or it is not a well-formed definitions file.
     pub fn read(json: impl AsRef<[u8]>) -> Result<Self, DefinitionsError> {
+        Self::read_until(json.as_ref(), Deadline::start())
+    }
+
+    fn read_until(json: &[u8], deadline: Deadline) -> Result<Self, DefinitionsError> {
         let mut file = Definitions {
             skips_permissions: true,
             ..Definitions::default()
         };
         read(
-            json.as_ref(),
+            json,
             None,
             &mut file,
             &mut Users::default(),
@@ -142,7 +146,8 @@ impl Export {
         // Queues depend on policies and default types. All else keeps the order of the file.
         file.items.sort_by_key(|item| item.step.rank() > 0);
         for item in file.items {
-            reader.add(item)?;
+            reader.add(item);
+            deadline.check()?;
         }
         Ok(reader.export)
     }
@@ -154,10 +159,7 @@ impl Export {
     /// were compiled by [`read`](Self::read), so do not change or reorder `policies` before a call.
     #[must_use]
     pub fn policies_matching(&self, virtual_host: &str, name: &str) -> PolicyMatches<'_> {
-        self.test_patterns(virtual_host, &mut Matcher::new(name.as_bytes()))
-    }
-
-    fn test_patterns(&self, virtual_host: &str, matcher: &mut Matcher<'_>) -> PolicyMatches<'_> {
+        let mut matcher = Matcher::new(name.as_bytes());
         let mut matches = PolicyMatches {
             matching: Vec::new(),
             undecided: Vec::new(),
@@ -186,7 +188,6 @@ struct ExportReader {
     default_types: HashMap<String, String>,
     /// The labels of the policies that are already listed as undecided.
     undecided: HashSet<String>,
-    work: MatchingWork,
 }
 
 impl ExportReader {
@@ -205,7 +206,6 @@ impl ExportReader {
             hosts: HashMap::new(),
             default_types: HashMap::new(),
             undecided: HashSet::new(),
-            work: MatchingWork::default(),
         }
     }
 
@@ -230,7 +230,19 @@ impl ExportReader {
         }
     }
 
-    fn add(&mut self, Item { host, label, step }: Item) -> Result<(), DefinitionsError> {
+    fn add(&mut self, Item { host, label, step }: Item) {
+        // A caller may ask about each queue and exchange, so the deadline covers that work too.
+        if let Step::Queue {
+            declare: queue::Declare { queue: name, .. },
+            ..
+        }
+        | Step::Exchange(exchange::Declare { exchange: name, .. }) = &step
+        {
+            _ = self
+                .export
+                .policies_matching(&host, &name.to_string_lossy());
+        }
+
         let export = &mut self.export;
         match step {
             Step::DefaultQueueType(name) => _ = self.default_types.insert(host, name),
@@ -254,7 +266,7 @@ impl ExportReader {
                     .or(default_type.filter(|_| takes_default))
                     .unwrap_or("classic")
                     .to_owned();
-                let policy = self.policy_of(&host, &label, &declare.queue, &queue_type)?;
+                let policy = self.policy_of(&host, &label, &declare.queue, &queue_type);
                 self.export.queues.push(ExportedQueue {
                     virtual_host: host,
                     declaration: declare,
@@ -283,7 +295,6 @@ impl ExportReader {
                 routing_key: bind.routing_key.to_string(),
             }),
         }
-        Ok(())
     }
 
     /// What the policies of a queue set together.
@@ -293,29 +304,34 @@ impl ExportReader {
         label: &str,
         name: &ShortStr<'_>,
         queue_type: &str,
-    ) -> Result<Table<'static>, DefinitionsError> {
-        // A caller may ask `policies_matching` about each queue, so the limit covers that work too.
-        let mut matcher = Matcher::new(name.as_bytes());
-        let undecided = self
-            .export
-            .test_patterns(host, &mut matcher)
-            .undecided
-            .len();
-        let all_steps = matcher.steps() + undecided as u64;
-
-        let Some(policies) = self.hosts.get_mut(host) else {
-            return self.work.add(label, all_steps).map(|()| Table::EMPTY);
+    ) -> Table<'static> {
+        let Some(policies) = self.hosts.get(host) else {
+            return Table::EMPTY;
         };
-        let merged = policies.merged(name, queue_type);
-        self.work.add(label, all_steps.max(policies.take_steps()))?;
-        Ok(merged.unwrap_or_else(|undecided| {
-            let policy = format!("{} {:?} in {host:?}", undecided.sort(), undecided.policy);
-            if self.undecided.insert(policy.clone()) {
-                let line =
-                    format!("{policy}: it takes too long to match its pattern against {label}");
-                self.export.ignored_policies.push(line);
-            }
-            Table::EMPTY
-        }))
+        policies
+            .merged(name, queue_type)
+            .unwrap_or_else(|undecided| {
+                let policy = format!("{} {:?} in {host:?}", undecided.sort(), undecided.policy);
+                if self.undecided.insert(policy.clone()) {
+                    let line =
+                        format!("{policy}: it takes too long to match its pattern against {label}");
+                    self.export.ignored_policies.push(line);
+                }
+                Table::EMPTY
+            })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use super::*;
+
+    #[test]
+    fn reading_ends_at_its_deadline() {
+        let file = br#"{"queues": [{"name": "q"}]}"#;
+        let error = Export::read_until(file, Deadline(Instant::now())).err();
+        assert_eq!(error, Some(DefinitionsError::MatchingTooSlow));
     }
 }

@@ -7,12 +7,13 @@ mod topology;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::time::{Duration, Instant};
 
 use amqp_codec::{Table, exchange, queue, short};
 
 use super::access::Access;
 use super::host::{Client, ConnectionId, Policy};
-use super::pattern::{Compiler, FILE_STEPS_MAX, Pattern};
+use super::pattern::{Compiler, Pattern};
 use super::refusal::Refusal;
 use super::server::Shared;
 use crate::json::printable;
@@ -53,13 +54,9 @@ pub enum DefinitionsError {
          and all together may take 256 MiB"
     )]
     PatternTooLarge(String),
-    /// Matching the policies against all queues and exchanges exceeds the limit on that work. The
-    /// text names the queue or exchange that took the most.
-    #[error(
-        "matching the policies takes too long, most of all for {0}: \
-         simplify their patterns, or begin them with `^` and a literal text"
-    )]
-    MatchingTooSlow(String),
+    /// Matching the policies against all queues and exchanges has taken more than a minute.
+    #[error("matching the policies takes more than a minute: simplify their patterns")]
+    MatchingTooSlow,
     /// The broker cannot honour these parts of the definitions. Each is one line that names the part and the reason.
     #[error("the broker cannot honour these definitions:{}", lines(.0))]
     NotHonoured(Vec<String>),
@@ -134,18 +131,18 @@ impl Definitions {
         let mut items = std::mem::take(&mut self.items);
         items.sort_by_key(|item| item.step.rank());
         let topology = items.split_off(items.partition_point(|item| item.step.rank() == 0));
-        let mut work = MatchingWork::default();
-        self.take_all(items, broker, &mut work)?;
+        let deadline = Deadline::start();
+        self.take_all(items, broker, deadline)?;
 
         for (name, host) in BTreeMap::from_iter(&broker.hosts) {
             let label = format!("virtual host {name:?}");
             for refusal in host.with(|host, _| host.apply_policies_to_exchanges()) {
                 self.leave_out(&label, &refusal.text);
             }
-            work.add(&label, host.with(|host, _| host.take_matching_steps()))?;
+            deadline.check()?;
         }
 
-        self.take_all(topology, broker, &mut work)?;
+        self.take_all(topology, broker, deadline)?;
         Ok(self.not_honoured)
     }
 
@@ -153,7 +150,7 @@ impl Definitions {
         &mut self,
         items: Vec<Item>,
         broker: &Shared,
-        work: &mut MatchingWork,
+        deadline: Deadline,
     ) -> Result<(), DefinitionsError> {
         let client = Client::new(ConnectionId::NONE, Access::everything());
         for Item { host, label, step } in items {
@@ -162,34 +159,26 @@ impl Definitions {
                 Ok(keys) => self.leave_out(&label, &format!("unsupported keys: {keys:?}")),
                 Err(refusal) => self.leave_out(&label, &refusal.text),
             }
-            if let Some(host) = broker.hosts.get(&host) {
-                work.add(&label, host.with(|host, _| host.take_matching_steps()))?;
-            }
+            deadline.check()?;
         }
         Ok(())
     }
 }
 
-/// Bounds the work of matching policies against all names of the definitions.
-#[derive(Default)]
-struct MatchingWork {
-    steps: u64,
-    costliest_steps: u64,
-    costliest_label: String,
-}
+/// Bounds the matching of policies against all names of the definitions. An estimate of that work
+/// would refuse ordinary files, since most matches take a small part of their bound.
+#[derive(Clone, Copy)]
+struct Deadline(Instant);
 
-impl MatchingWork {
-    fn add(&mut self, label: &str, steps: u64) -> Result<(), DefinitionsError> {
-        if steps > self.costliest_steps {
-            self.costliest_steps = steps;
-            self.costliest_label = printable(label);
-        }
-        self.steps = self.steps.saturating_add(steps);
-        match self.steps {
-            ..=FILE_STEPS_MAX => Ok(()),
-            _ => Err(DefinitionsError::MatchingTooSlow(
-                self.costliest_label.clone(),
-            )),
+impl Deadline {
+    fn start() -> Self {
+        Self(Instant::now() + Duration::from_secs(60))
+    }
+
+    fn check(self) -> Result<(), DefinitionsError> {
+        match Instant::now() < self.0 {
+            true => Ok(()),
+            false => Err(DefinitionsError::MatchingTooSlow),
         }
     }
 }

@@ -10,6 +10,9 @@ use crate::json::{Object, whole};
 
 type Name = ShortStr<'static>;
 
+/// Merging two policies takes time in the square of this. RabbitMQ knows fewer than 50 keys.
+const POLICY_KEYS_MAX: usize = 100;
+
 impl Reader<'_> {
     pub(super) fn parameter(&mut self, mut item: Object) -> Result<(), String> {
         let (component, name): (String, Name) = (item.need("component")?, item.need("name")?);
@@ -52,6 +55,9 @@ impl Reader<'_> {
             definition: with_integers(&item.need("definition")?),
             is_operator_policy,
         };
+        if written.definition.len() > POLICY_KEYS_MAX {
+            return Err(item.wrong("definition", "an object with at most 100 keys"));
+        }
         self.finish(label, item);
 
         let pattern = self.definitions.patterns.policy(&written.pattern);

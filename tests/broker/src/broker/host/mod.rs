@@ -150,11 +150,6 @@ impl<S: Subscriber> VirtualHost<S> {
         self.policies.add(policy)
     }
 
-    /// The work of matching policies since the last call.
-    pub(crate) fn take_matching_steps(&mut self) -> u64 {
-        self.policies.take_steps()
-    }
-
     /// Sets the type of the queues that are declared without one.
     pub(crate) fn set_default_queue_type(&mut self, name: &str) -> Result<(), Refusal> {
         let rules = self

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use amqp_codec::{ShortStr, Table, Value};
 
-use super::super::pattern::{FILE_STEPS_MAX, Matcher, Pattern, Verdict};
+use super::super::pattern::{Matcher, Pattern, Verdict};
 use super::super::refusal::Refusal;
 use super::arguments::age;
 use super::rules::{Rules, Version};
@@ -74,8 +74,6 @@ pub(crate) struct Policies {
     operators: Ranking,
     /// Whether a policy sets `alternate-exchange`.
     has_alternates: bool,
-    /// The work of matching since [`take_steps`](Self::take_steps).
-    steps: u64,
 }
 
 /// The policies of one sort.
@@ -157,12 +155,8 @@ impl Policies {
         Ok(unknown)
     }
 
-    pub(crate) fn take_steps(&mut self) -> u64 {
-        std::mem::take(&mut self.steps)
-    }
-
     pub(super) fn of_queue(
-        &mut self,
+        &self,
         name: &ShortStr<'_>,
         rules: &Rules,
     ) -> Result<Applied<'_>, Undecided> {
@@ -175,7 +169,7 @@ impl Policies {
 
     /// What the policies of a queue set together in RabbitMQ 4.0. An unknown type has none.
     pub(crate) fn merged(
-        &mut self,
+        &self,
         name: &ShortStr<'_>,
         queue_type: &str,
     ) -> Result<Table<'static>, Undecided> {
@@ -184,14 +178,6 @@ impl Policies {
             return Ok(Table::EMPTY);
         };
         let applied = self.of_queue(name, rules)?;
-        let definitions = applied.users.into_iter().chain(applied.operators);
-        if definitions
-            .map(reading_steps)
-            .any(|steps| steps > FILE_STEPS_MAX)
-        {
-            // These steps are counted, so the whole file is refused.
-            return Ok(Table::EMPTY);
-        }
 
         let mut merged = Table::EMPTY;
         for (key, value) in applied.users.into_iter().chain(applied.operators).flatten() {
@@ -205,7 +191,7 @@ impl Policies {
 
     /// The alternate exchange that policies give to an exchange.
     pub(super) fn alternate(
-        &mut self,
+        &self,
         name: &ShortStr<'_>,
     ) -> Result<Option<ShortStr<'static>>, Undecided> {
         // No other key has an effect on exchanges, so without this key no match can matter.
@@ -220,7 +206,7 @@ impl Policies {
     }
 
     fn applied(
-        &mut self,
+        &self,
         name: &ShortStr<'_>,
         applies: impl Fn(&Policy) -> bool,
     ) -> Result<Applied<'_>, Undecided> {
@@ -228,9 +214,8 @@ impl Policies {
             return Ok(Applied::default());
         }
         let mut matcher = Matcher::new(name.as_bytes());
-        let [users, operators] = [&self.users, &self.operators]
-            .map(|sort| sort.best(&mut matcher, &applies, &mut self.steps));
-        self.steps = self.steps.saturating_add(matcher.steps());
+        let [users, operators] =
+            [&self.users, &self.operators].map(|sort| sort.best(&mut matcher, &applies));
         Ok(Applied {
             users: users?,
             operators: operators?,
@@ -251,24 +236,18 @@ impl Ranking {
         self.policies.insert(rank, policy);
     }
 
-    /// The definition that counts. Adds the work of reading definitions to `steps`.
+    /// The definition that counts.
     fn best(
         &self,
         matcher: &mut Matcher<'_>,
         applies: impl Fn(&Policy) -> bool,
-        steps: &mut u64,
     ) -> Result<Option<&Table<'static>>, Undecided> {
         for policy in self.policies.values().rev() {
-            let verdict = matcher.test(&policy.pattern);
-            if verdict == Verdict::NoMatch {
-                continue;
-            }
-
-            *steps = steps.saturating_add(reading_steps(&policy.definition));
-            match verdict {
+            match matcher.test(&policy.pattern) {
+                Verdict::NoMatch => {}
                 _ if !applies(policy) => {}
                 Verdict::Match => return Ok(Some(&policy.definition)),
-                Verdict::NoMatch | Verdict::Undecided => {
+                Verdict::Undecided => {
                     return Err(Undecided {
                         policy: policy.name.clone(),
                         is_operators: policy.is_operators,
@@ -278,11 +257,6 @@ impl Ranking {
         }
         Ok(None)
     }
-}
-
-/// The work of looking up each key of a definition. A lookup reads the whole table.
-fn reading_steps(definition: &Table<'_>) -> u64 {
-    definition.encoded_len() as u64 * (definition.len() as u64 + 1)
 }
 
 impl<'p> Applied<'p> {

@@ -10,8 +10,6 @@ pub(super) const NAME_MAX: usize = 255;
 pub(super) const MATCH_STEPS_MAX: u64 = 1 << 25;
 /// After this much work on one name, no further pattern runs.
 pub(super) const NAME_STEPS_MAX: u64 = 1 << 27;
-/// The most work on all names of the definitions.
-pub(crate) const FILE_STEPS_MAX: u64 = 1 << 30;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum PatternError {

@@ -19,8 +19,8 @@ use fancy_regex::Expr;
 use regex_lite::Regex;
 
 use backtracking::Backtracking;
-pub(crate) use bounds::{FILE_STEPS_MAX, PatternError, Verdict};
 use bounds::{MEMORY_MAX, NAME_MAX, NAME_STEPS_MAX, TEXT_MAX};
+pub(crate) use bounds::{PatternError, Verdict};
 use linear::Linear;
 use pcre::FinalNewline;
 use prefilter::{Fragments, Prefilter};
@@ -158,11 +158,6 @@ impl<'n> Matcher<'n> {
             fragments: Fragments::of(name),
             steps: 0,
         }
-    }
-
-    /// The work so far.
-    pub(crate) fn steps(&self) -> u64 {
-        self.steps
     }
 
     pub(crate) fn test(&mut self, Pattern(pattern): &Pattern) -> Verdict {
