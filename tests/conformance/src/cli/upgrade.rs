@@ -156,10 +156,13 @@ impl Check<'_> {
         let began = Instant::now();
         join_all(self.brokers.iter().map(Broker::keep_a_quorum_queue)).await;
         let sides = self.sides().await;
-        let inventory = Inventory::new(
+        let mut inventory = Inventory::new(
             self.export.as_ref(),
             sides.as_ref().unwrap_or(&Sides::default()),
         );
+        if self.arguments.new_broker() == NewBroker::Same {
+            inventory.leave_out_unchanged_queues();
+        }
         let mut report = Report::new(self.compared.clone(), self.arguments.to, &inventory);
 
         // An error here must not skip the clean-up.

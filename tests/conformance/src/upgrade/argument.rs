@@ -141,7 +141,7 @@ impl Argument {
         }
     }
 
-    /// Whether a broker takes this argument only together with a dead letter exchange.
+    /// Whether this argument has an effect only together with a dead letter exchange.
     pub(super) fn needs_dead_letter_exchange(self) -> bool {
         matches!(self, Self::DeadLetterRoutingKey | Self::DeadLetterStrategy)
     }

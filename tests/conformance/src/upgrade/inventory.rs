@@ -37,8 +37,7 @@ impl Inventory {
             inventory.add_export(export, sides);
         }
         if export.is_none_or(|export| export.queues.is_empty()) {
-            let common = Export::read(COMMON_QUEUES).expect("the common queues are valid");
-            inventory.add_queues(&common, sides, |_, _| {});
+            inventory.add_queues(&common_queues(sides), sides, |_, _| {});
         }
         inventory
     }
@@ -76,6 +75,10 @@ impl Inventory {
             };
             read(&queue, &name);
 
+            if !sides.differ() && !queue.undecided.is_empty() {
+                let what = "a policy whose pattern could not be evaluated";
+                self.leave_out(what.to_owned(), &name);
+            }
             if sides.differ() && keeps_type_without_argument(&queue) {
                 let what = "an import, which ignores `type` unless x-queue-type says the same";
                 self.leave_out(what.to_owned(), &name);
@@ -89,6 +92,19 @@ impl Inventory {
                 .entry(Shapes { old, new })
                 .or_default()
                 .push(name);
+        }
+    }
+
+    /// For a run on one broker, which plays nothing on a queue that keeps its type.
+    pub(crate) fn leave_out_unchanged_queues(&mut self) {
+        for (shapes, names) in &self.shapes {
+            if shapes.old == shapes.new {
+                let what = "quorum queues and streams, which stay as they are";
+                self.left_out
+                    .entry(what.to_owned())
+                    .or_default()
+                    .extend(names.clone());
+            }
         }
     }
 
@@ -128,6 +144,16 @@ impl Inventory {
             .or_default()
             .insert(name.to_owned());
     }
+}
+
+fn common_queues(sides: &Sides) -> Export {
+    let mut common = Export::read(COMMON_QUEUES).expect("the common queues are valid");
+    for queue in &mut common.queues {
+        if type_argument(queue).is_none() {
+            queue.queue_type = sides.old.assumed_default_type().name().to_owned();
+        }
+    }
+    common
 }
 
 /// Whether only the key `type` says that this is a quorum queue or a stream.

@@ -33,12 +33,11 @@ impl<'e> Reading<'e> {
     }
 
     pub(super) fn add_queue(&mut self, queue: &Queue<'_>, name: &str) {
-        // A copy that may lack its policy proves nothing, whatever the two sides are.
-        self.undecided_policies(queue, name);
         if !self.sides.differ() {
             return;
         }
 
+        self.undecided_policies(queue, name);
         self.default_type(queue, name);
         self.settings(queue, name);
         self.settings_after_import(queue, name);

@@ -129,13 +129,9 @@ impl Sides {
         };
 
         let argument = type_argument(queue);
-        let old = match argument.or(queue.written_type.as_deref()) {
-            Some(name) => named(name)?,
-            // The file has this default outside the metadata of the virtual host.
-            None if !["classic", UNDEFINED].contains(&&*queue.queue_type) => {
-                named(&queue.queue_type)?
-            }
-            None => default_on(self.old)?,
+        let old = match &*queue.queue_type {
+            UNDEFINED => QueueType::Classic,
+            name => named(name)?,
         };
         // A file that was written by hand can have a `type` that no default explains.
         let is_by_default =

@@ -281,6 +281,7 @@ async fn one_broker_previews_quorum_queues_without_the_settings_that_they_refuse
         (nothing_to_do.status, &nothing_to_do.json["scenarios"]),
         (0, &json!(0))
     );
+    assert!(nothing_to_do.text.contains("as they are\n    for log\n"));
 }
 
 #[tokio::test]
@@ -362,7 +363,10 @@ async fn a_policy_hands_no_test_message_to_a_neighbour_or_the_run_warns_of_it() 
         json!({"dead-letter-exchange": "amq.fanout", "alternate-exchange": "amq.fanout"});
     let definitions = json!({
         "policies": [{"name": "all", "pattern": "^amqp-conformance", "definition": definition}],
-        "queues": [{"name": "neighbour"}],
+        "queues": [
+            {"name": "neighbour"},
+            {"name": "q", "arguments": {"x-queue-type": "quorum", "x-dead-letter-strategy": "at-least-once"}},
+        ],
         "bindings": [{"source": "amq.fanout", "destination": "neighbour", "destination_type": "queue"}],
     });
     let start = async || {

@@ -36,6 +36,11 @@ impl Application {
             arguments.insert(Argument::DeadLetterExchange.name(), name.clone())?;
             self.declare_helper(name, Table::EMPTY).await?;
         } else if self.takes_dead_letter_exchange() {
+            // Without an exchange the strategy does nothing. With one, at-least-once would keep
+            // the dead letters in the queue.
+            if self.shape.has(Argument::DeadLetterStrategy) {
+                arguments.insert(Argument::DeadLetterStrategy.name(), "at-most-once")?;
+            }
             self.stop_forwarding(&mut arguments, Argument::DeadLetterExchange.name())?;
         }
 
@@ -57,12 +62,13 @@ impl Application {
 
     /// Whether that argument would leave the answer to the declaration as it is.
     fn takes_dead_letter_exchange(&self) -> bool {
-        let mut arguments = self.shape.arguments.keys();
-        self.shape
+        let queue_type = self
+            .shape
             .queue_type
-            .unwrap_or(self.side.assumed_default_type())
-            != QueueType::Stream
-            && !arguments.any(|argument| argument.needs_dead_letter_exchange())
+            .unwrap_or(self.side.assumed_default_type());
+        self.side.lets_arguments_stop_forwarding()
+            && queue_type != QueueType::Stream
+            && !self.shape.has(Argument::DeadLetterRoutingKey)
     }
 
     /// An operator's policy could send our messages to the operator's queues. An argument overrides

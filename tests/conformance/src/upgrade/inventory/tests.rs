@@ -176,6 +176,8 @@ fn each_side_gives_a_queue_its_own_type() {
         (json!({"type": "classic"}), "quorum", [Classic, Classic], ["classic", "quorum"]),
         (json!({"auto_delete": true}), "undefined", [Classic, Quorum], ["classic auto-delete=true"; 2]),
         (json!({"type": "quorum"}), "undefined", [Quorum, Classic], ["quorum", "classic"]),
+        // A default type would have given it the argument.
+        (json!({}), "undefined", [Quorum, Quorum], ["classic", "quorum"]),
         // Written by hand.
         (json!({"type": "quorum"}), "undefined", [Classic, Classic], ["quorum", "quorum"]),
     ];
@@ -302,7 +304,13 @@ fn a_match_that_exceeds_its_bound_is_a_change_unless_the_policy_could_not_win() 
             ],
             "queues": [queue(&name, "classic")],
         });
-        let found = inventory(&definitions, sides(Series::V4_3, Series::V4_3));
+        let same_series = inventory(&definitions, sides(Series::V4_3, Series::V4_3));
+        assert_eq!(
+            (same_series.read.len(), same_series.left_out.len()),
+            (0, expected)
+        );
+
+        let found = inventory(&definitions, upgrade());
         assert_eq!(
             names(&found),
             vec![format!("messages:undecided-policy {name}"); expected]

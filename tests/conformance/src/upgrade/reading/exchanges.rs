@@ -19,6 +19,15 @@ impl Reading<'_> {
             keys.any(|key| key == "alternate-exchange" || key.starts_with("federation-"))
         };
 
+        if !self
+            .export
+            .policies
+            .iter()
+            .any(|policy| changes_routing(&policy))
+        {
+            return;
+        }
+
         for exchange in &self.export.exchanges {
             let name = exchange.declaration.exchange.to_string_lossy();
             let mut tied = self

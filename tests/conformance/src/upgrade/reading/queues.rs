@@ -9,10 +9,12 @@ use crate::upgrade::rules::{QueueType, Setting, Source};
 use crate::upgrade::side::{ClassicQueues, Effective, Queue};
 
 const CONSUMER_TIMEOUT: &str = "consumer-timeout";
+/// A queue is listed under so many undecided policies.
+const UNDECIDED_MAX: usize = 8;
 
 impl Reading<'_> {
     pub(super) fn undecided_policies(&mut self, queue: &Queue<'_>, name: &str) {
-        for policy in &queue.undecided {
+        for policy in queue.undecided.iter().take(UNDECIDED_MAX) {
             let text = Text {
                 when: format!(
                     "The {}, with the pattern {}",

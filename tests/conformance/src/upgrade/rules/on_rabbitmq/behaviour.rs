@@ -176,7 +176,8 @@ impl Case {
             values
                 .find(|given| value(given) == setting.value)
                 .cloned()
-                .expect("the setting is one of the given values")
+                .or(setting.value.as_str().map(Json::from))
+                .expect("a setting is a text, or one of the given values")
         });
         let probe = Probe::new(node, name, self.queue_type).await;
         let outcome = probe.check(self.key, &expected.unwrap_or_default()).await;

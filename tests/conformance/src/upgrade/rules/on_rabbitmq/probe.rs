@@ -78,7 +78,6 @@ impl<'p> Probe<'p> {
                     json!(self.retries_dead_letter(retries).await),
                 )
             }
-            // A quorum queue treats `reject-publish-dlx` as `drop-head`.
             "overflow" => (json!(value == "reject-publish"), json!(self.nacks().await)),
             // Before 4.0 a negative limit acts like 0.
             "delivery-limit" => {
