@@ -7,6 +7,7 @@ use amqp_codec::{ShortStr, Table, exchange, queue};
 use super::super::access::Users;
 use super::super::host::Policies;
 use super::super::pattern::{Matcher, Pattern, Verdict};
+use super::exported_policy::ExportedPolicy;
 use super::{Deadline, Definitions, DefinitionsError, Item, Step, read};
 
 /// The topology and the policies of a definitions file. It has nothing about users.
@@ -59,26 +60,6 @@ pub struct ExportedQueue {
     pub written_arguments: Table<'static>,
     /// Its `type`, if it has no argument `x-queue-type`.
     pub written_type: Option<String>,
-}
-
-/// A policy or an operator policy of an [`Export`].
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct ExportedPolicy {
-    /// The name of its virtual host.
-    pub virtual_host: String,
-    /// Its name.
-    pub name: String,
-    /// The regular expression for the names of queues and exchanges.
-    pub pattern: String,
-    /// Its `apply-to`, or `all` if it has none.
-    pub apply_to: String,
-    /// Its priority, or 0 if it has none.
-    pub priority: i64,
-    /// Its keys and values. A whole number such as `1.8e6` is an integer.
-    pub definition: Table<'static>,
-    /// Whether it is an operator policy, which limits what other policies set.
-    pub is_operator_policy: bool,
 }
 
 /// An exchange of an [`Export`].

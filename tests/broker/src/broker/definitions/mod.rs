@@ -2,6 +2,7 @@
 
 mod accounts;
 mod export;
+mod exported_policy;
 mod file;
 mod topology;
 
@@ -17,9 +18,8 @@ use super::pattern::{Compiler, Pattern};
 use super::refusal::Refusal;
 use super::server::Shared;
 use crate::json::printable;
-pub use export::{
-    Export, ExportedBinding, ExportedExchange, ExportedPolicy, ExportedQueue, PolicyMatches,
-};
+pub use export::{Export, ExportedBinding, ExportedExchange, ExportedQueue, PolicyMatches};
+pub use exported_policy::ExportedPolicy;
 pub(super) use file::read;
 
 /// Why definitions were not loaded.
