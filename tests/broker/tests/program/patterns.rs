@@ -97,10 +97,8 @@ fn a_long_list_of_names_is_within_the_limits() {
 
 #[tokio::test]
 async fn an_undecided_match_is_not_taken_for_no_match() {
-    let (hard, outranked) = (
-        format!("{}b", "a".repeat(40)),
-        format!("{}c", "a".repeat(40)),
-    );
+    let hard = format!("{}b", "a".repeat(40));
+    let outranked = format!("{}c", "a".repeat(40));
     let file = json!({
         "policies": [
             {"name": "low", "pattern": "", "definition": {"alternate-exchange": "amq.fanout"}},

@@ -20,7 +20,7 @@ mod fixtures;
 #[cfg(test)]
 mod on_rabbitmq;
 
-pub(crate) use policy_choice::Chosen;
+pub(crate) use policy_choice::{Chosen, choose_for_exchange};
 pub(crate) use queue_type::QueueType;
 pub(crate) use series::{Series, is_mirroring_key};
 pub(crate) use settings::{Setting, Source};

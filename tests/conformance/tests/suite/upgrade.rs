@@ -373,7 +373,8 @@ async fn a_policy_hands_no_test_message_to_a_neighbour_or_the_run_warns_of_it() 
         let builder = Broker::builder().definitions(definitions.to_string());
         builder.expect("valid JSON").start().await.expect("a port")
     };
-    let (known, unknown) = (start().await, start().await);
+    let known = start().await;
+    let unknown = start().await;
     let as_another_product = rewrites(|start: &mut connection::Start<'static>| {
         start.server_properties.remove("behaves_like");
     });
@@ -437,7 +438,8 @@ async fn what_has_no_result_does_not_pass() {
         }
         _ => out.tell_server(&frame),
     });
-    let (queue, brief) = (no_copies(), "--timeout-factor 0.3");
+    let queue = no_copies();
+    let brief = "--timeout-factor 0.3";
     let (silent, losing, limited) = tokio::join!(
         between(deaf(), deaf(), &queue, brief),
         between(nothing(), deaf(), &queue, brief),

@@ -7,7 +7,7 @@ use amqp_broker::ExportedPolicy;
 use super::Reading;
 use super::findings::{Finding, Text};
 use crate::upgrade::names::Names;
-use crate::upgrade::rules::Series;
+use crate::upgrade::rules::{Series, choose_for_exchange};
 
 const DELAYED_MESSAGE: &str = "x-delayed-message";
 
@@ -30,16 +30,8 @@ impl Reading<'_> {
 
         for exchange in &self.export.exchanges {
             let name = exchange.declaration.exchange.to_string_lossy();
-            let mut tied = self
-                .export
-                .policies_matching(&exchange.virtual_host, &name)
-                .matching;
-            tied.retain(|policy| {
-                !policy.is_operator_policy && matches!(&*policy.apply_to, "all" | "exchanges")
-            });
-            let highest = tied.iter().map(|policy| policy.priority).max();
-            tied.retain(|policy| Some(policy.priority) == highest);
-
+            let matches = self.export.policies_matching(&exchange.virtual_host, &name);
+            let tied = choose_for_exchange(matches.matching);
             if tied.iter().any(changes_routing) {
                 self.equal_priority(&tied, None);
             }

@@ -80,7 +80,8 @@ mod tests {
 
     #[test]
     fn each_key_has_its_way_to_merge() {
-        let (old, new) = (Series::V3_13, Series::V4_3);
+        let old = Series::V3_13;
+        let new = Series::V4_3;
         let cases = [
             // policy, operator policy, effective
             (old, "max-length", json!([2, 3, 2])),

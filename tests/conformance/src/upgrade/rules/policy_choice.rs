@@ -82,6 +82,15 @@ impl Series {
     }
 }
 
+/// Of the policies that match the name of an exchange, those that apply to it and share the highest
+/// priority.
+pub(crate) fn choose_for_exchange(mut matching: Vec<&ExportedPolicy>) -> Vec<&ExportedPolicy> {
+    matching.retain(|policy| {
+        !policy.is_operator_policy && matches!(&*policy.apply_to, "all" | "exchanges")
+    });
+    of_highest_priority(matching)
+}
+
 fn of_highest_priority(mut policies: Vec<&ExportedPolicy>) -> Vec<&ExportedPolicy> {
     let highest = policies.iter().map(|policy| policy.priority).max();
     policies.retain(|policy| Some(policy.priority) == highest);

@@ -204,7 +204,8 @@ mod tests {
 
     #[test]
     fn the_winner_depends_on_key_type_and_series() {
-        let (old, new) = (Series::V3_13, Series::V4_3);
+        let old = Series::V3_13;
+        let new = Series::V4_3;
         let overflows = || json!(["reject-publish", "drop-head"]);
         let cases = [
             // argument, policy

@@ -217,7 +217,8 @@ mod tests {
 
     #[test]
     fn keys_and_values_come_and_go() {
-        let (old, new) = (Series::V3_13, Series::V4_3);
+        let old = Series::V3_13;
+        let new = Series::V4_3;
         let cases = [
             (old, "ha-mode", json!("all"), true),
             (Series::V4_0, "ha-mode", json!("all"), false),
@@ -268,7 +269,8 @@ mod tests {
 
     #[test]
     fn some_keys_need_others() {
-        let (old, new) = (Series::V3_13, Series::V4_3);
+        let old = Series::V3_13;
+        let new = Series::V4_3;
         let two_mirrors = || json!({"ha-mode": "exactly", "ha-params": 2});
         let inverted_delays = json!({"delayed-retry-min": 2, "delayed-retry-max": 1});
         let cases: [(_, _, &[&str]); 8] = [

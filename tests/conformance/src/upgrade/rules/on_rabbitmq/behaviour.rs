@@ -45,7 +45,8 @@ async fn v4_3_goes_by_the_settings_that_the_rules_say() {
     );
     let names = Vec::from_iter((0..cases.len()).map(|index| format!("case-{index}")));
 
-    let (mut policies, mut queues) = (Vec::new(), Vec::new());
+    let mut policies = Vec::new();
+    let mut queues = Vec::new();
     for (case, name) in cases.iter().zip(&names) {
         policies.extend(case.policies(name));
         queues.push(json!({
@@ -137,7 +138,8 @@ impl Contest {
     /// For each type: a policy alone, and in both orders a policy against an argument and against
     /// an operator policy. Cases that the series refuses are left out.
     fn cases(&self, series: Series) -> Vec<Case> {
-        let (first, second) = (&self.values[0], &self.values[1]);
+        let first = &self.values[0];
+        let second = &self.values[1];
         let mut cases = Vec::new();
         for &queue_type in self.types {
             let case = |argument: Option<&Json>, policy, operator_policy: Option<&Json>| Case {

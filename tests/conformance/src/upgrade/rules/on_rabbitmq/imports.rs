@@ -119,7 +119,8 @@ async fn compare_export(node: &Node, generated: Generated, counts: &mut Counts) 
 /// Sorts policies into those that the rules accept and those that they refuse. A refused policy is
 /// tried again without its first refused key, so that the node also judges which keys we name.
 fn sort_policies(series: Series, hosts: &[Json], policies: Vec<Json>) -> (Vec<Json>, Vec<Json>) {
-    let (mut accepted, mut refused) = (Vec::new(), Vec::new());
+    let mut accepted = Vec::new();
+    let mut refused = Vec::new();
     for mut policy in policies {
         loop {
             let export = read(&definitions(hosts, std::slice::from_ref(&policy), &[]));
