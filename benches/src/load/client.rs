@@ -20,8 +20,16 @@ pub async fn run(options: &'static Options, meter: &'static Meter) -> Result<(),
     if options.message != Kind::Standard || options.ack_every != 1 {
         return options.not_done();
     }
+    if options.without_message {
+        let check = |confirm: Confirm| {
+            let confirm = confirm.without_message();
+            async { Ok(confirm.await.into_result()?) }
+        };
+        return publish_on_channel(options, meter, check).await;
+    }
     if options.channel {
-        return publish_on_channel(options, meter).await;
+        let check = |confirm: Confirm| async { bare::check(confirm.await) };
+        return publish_on_channel(options, meter, check).await;
     }
     let client = Client::connect(connect_options(options)?).await?;
     match options.work {
@@ -60,8 +68,12 @@ pub async fn run(options: &'static Options, meter: &'static Meter) -> Result<(),
     Ok(client.close().await?)
 }
 
-/// The same loop as that of the peers.
-async fn publish_on_channel(options: &Options, meter: &'static Meter) -> Result<(), Failure> {
+/// The same loop as that of the peers. The future from `check` fails unless the publish is acked.
+async fn publish_on_channel<F: Future<Output = Result<(), Failure>>>(
+    options: &Options,
+    meter: &'static Meter,
+    check: impl Fn(Confirm) -> F,
+) -> Result<(), Failure> {
     if options.work != Work::Confirmed {
         return options.not_done();
     }
@@ -73,7 +85,7 @@ async fn publish_on_channel(options: &Options, meter: &'static Meter) -> Result<
         let (key, body) = messages.get(number);
         let message: Message = standard(Message::new(body), &Ids::of(number));
         let confirm: Confirm = channel.publish("", key, message).await?;
-        pipeline.push(number, async { bare::check(confirm.await) });
+        pipeline.push(number, check(confirm));
     }
     Ok(connection.close().await?)
 }

@@ -81,7 +81,7 @@ fn runtime(options: &Options) -> Result<(Runtime, bool), Failure> {
         let subscriber = tracing_subscriber::fmt().with_writer(std::io::stderr);
         let level = tracing_subscriber::filter::LevelFilter::INFO;
         subscriber.with_max_level(level).try_init()?;
-        return Ok((Runtime::new()?, true));
+        return Ok((Runtime::new()?, !options.spawn));
     }
     Ok((Builder::new_current_thread().enable_all().build()?, false))
 }

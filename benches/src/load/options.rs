@@ -62,6 +62,9 @@ pub struct Options {
     /// Publish in a loop on a `ConfirmChannel`, in place of a `Publisher`. Only for `load-client`.
     #[arg(long)]
     pub channel: bool,
+    /// Like `--channel`, but free each body with `Confirm::without_message`.
+    #[arg(long)]
+    pub without_message: bool,
     /// Keep each body until its confirm, as a program must that may send it again. Only for
     /// bunny-rs.
     #[arg(long)]
@@ -79,6 +82,10 @@ pub struct Options {
     #[cfg(feature = "service")]
     #[arg(long)]
     pub service: bool,
+    /// With `--service`, run in a spawned task instead of in the body of `main`.
+    #[cfg(feature = "service")]
+    #[arg(long)]
+    pub spawn: bool,
     /// Measure from the start of the runtime until the connection is closed. There is no warm-up.
     #[arg(long)]
     pub whole_life: bool,
