@@ -1,3 +1,5 @@
+use core::{fmt, iter};
+
 use thiserror::Error;
 
 use crate::{MethodId, ReplyCode};
@@ -125,4 +127,16 @@ pub enum EncodeError {
         /// The number of bytes that fit into the buffer.
         room: usize,
     },
+}
+
+/// Displays an error and its causes on one line. Each is formatted with `{}`, so an error's
+/// `Display` can use this type for `{:#}`.
+pub(crate) struct Chain<'a>(pub(crate) &'a dyn core::error::Error);
+
+impl fmt::Display for Chain<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.0)?;
+        iter::successors(self.0.source(), |&cause| cause.source())
+            .try_for_each(|cause| write!(f, ": {cause}"))
+    }
 }

@@ -1,11 +1,11 @@
 //! A frame codec for use with [`tokio_util::codec::Framed`].
 
-use std::io;
+use std::{fmt, io};
 
 use bytes::{Buf, BytesMut};
-use thiserror::Error;
 use tokio_util::codec::{Decoder, Encoder};
 
+use crate::error::Chain;
 use crate::frame::{DecodedFrame, Frame, OwnedFrame, ProtocolHeader, RawFrame};
 use crate::{DecodeError, EncodeError, Limits};
 
@@ -79,19 +79,56 @@ pub enum Incoming {
     Frame(OwnedFrame),
 }
 
-/// Why a [`FrameCodec`] failed.
-#[derive(Debug, Error)]
+/// Why a [`FrameCodec`] failed. `{:#}` also shows the causes.
+#[derive(Debug)]
 #[non_exhaustive]
 pub enum FramedError {
     /// The transport failed.
-    #[error(transparent)]
-    Io(#[from] io::Error),
+    Io(io::Error),
     /// The peer sent an invalid frame.
-    #[error(transparent)]
-    Decode(#[from] DecodeError),
+    Decode(DecodeError),
     /// A frame cannot be encoded.
-    #[error(transparent)]
-    Encode(#[from] EncodeError),
+    Encode(EncodeError),
+}
+
+impl fmt::Display for FramedError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            _ if f.alternate() => Chain(self).fmt(f),
+            FramedError::Io(error) => error.fmt(f),
+            FramedError::Decode(error) => error.fmt(f),
+            FramedError::Encode(error) => error.fmt(f),
+        }
+    }
+}
+
+/// `Display` already shows the error of a variant, so `source` skips it.
+impl std::error::Error for FramedError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            FramedError::Io(error) => error.source(),
+            FramedError::Decode(error) => error.source(),
+            FramedError::Encode(error) => error.source(),
+        }
+    }
+}
+
+impl From<io::Error> for FramedError {
+    fn from(error: io::Error) -> Self {
+        FramedError::Io(error)
+    }
+}
+
+impl From<DecodeError> for FramedError {
+    fn from(error: DecodeError) -> Self {
+        FramedError::Decode(error)
+    }
+}
+
+impl From<EncodeError> for FramedError {
+    fn from(error: EncodeError) -> Self {
+        FramedError::Encode(error)
+    }
 }
 
 impl Decoder for FrameCodec {

@@ -1,12 +1,13 @@
 //! Errors of individual calls, such as a publish or a request.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_codec::content::Property;
 use amqp_codec::{DecodeError, EncodeError, MethodId, ShortStr, TooLong};
 
-use super::{BrokerText, Closed, MessageTooLarge};
+use super::{BrokerText, Chain, Closed, MessageTooLarge};
 use crate::message::Publication;
 
 /// An invalid call. Nothing was sent.
@@ -150,8 +151,8 @@ pub enum NotSent {
 }
 
 /// The error for a publish that was not sent. It contains the unsent message.
+/// `{:#}` also shows the causes.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
-#[error("the message was not sent{}", BrokerText(.reason.closed()))]
 pub struct PublishError {
     /// Why the message was not sent.
     #[source]
@@ -159,6 +160,16 @@ pub struct PublishError {
     /// The message, with its exchange and routing key. A name that was too long is replaced, as [`Publication`]
     /// describes.
     pub publication: Box<Publication>,
+}
+
+impl fmt::Display for PublishError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() {
+            return Chain(self).fmt(f);
+        }
+        let reply = BrokerText(self.reason.closed());
+        write!(f, "the message was not sent{reply}")
+    }
 }
 
 impl UsageError {
@@ -200,12 +211,11 @@ impl PublishError {
     }
 }
 
-/// Why a request got no reply.
+/// Why a request got no reply. `{:#}` also shows the causes.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RequestError {
     /// The channel ended before the reply arrived.
-    #[error("{method} was not answered before the channel ended{}", BrokerText(Some(.closed)))]
     ChannelClosed {
         /// The request's method.
         method: MethodId,
@@ -214,7 +224,6 @@ pub enum RequestError {
         closed: Arc<Closed>,
     },
     /// The connection ended before the reply arrived.
-    #[error("{method} was not answered before the connection ended{}", BrokerText(Some(.closed)))]
     ConnectionClosed {
         /// The request's method.
         method: MethodId,
@@ -227,7 +236,6 @@ pub enum RequestError {
     Usage(#[from] UsageError),
     /// No reply came within the RPC deadline, or within the close deadline for a close. The method may still take
     /// effect. The request is [abandoned](crate::proto::ChannelView::abandon).
-    #[error("{method} was not answered within {after:?}")]
     TimedOut {
         /// The request's method.
         method: MethodId,
@@ -236,7 +244,6 @@ pub enum RequestError {
     },
     /// Like [`TimedOut`](Self::TimedOut), but the tokio driver was not reading the connection,
     /// because the buffer of a consumer was full.
-    #[error("{method} was not answered within {after:?}: {STALLED}")]
     ConnectionStalled {
         /// The request's method.
         method: MethodId,
@@ -246,6 +253,32 @@ pub enum RequestError {
     /// The reply to basic.get was a message above the limits. The channel stays open.
     #[error(transparent)]
     MessageTooLarge(Box<MessageTooLarge>),
+}
+
+impl fmt::Display for RequestError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            _ if f.alternate() => Chain(self).fmt(f),
+            RequestError::ChannelClosed { method, closed } => write!(
+                f,
+                "{method} was not answered before the channel ended{}",
+                BrokerText(Some(closed))
+            ),
+            RequestError::ConnectionClosed { method, closed } => write!(
+                f,
+                "{method} was not answered before the connection ended{}",
+                BrokerText(Some(closed))
+            ),
+            RequestError::Usage(error) => error.fmt(f),
+            RequestError::TimedOut { method, after } => {
+                write!(f, "{method} was not answered within {after:?}")
+            }
+            RequestError::ConnectionStalled { method, after } => {
+                write!(f, "{method} was not answered within {after:?}: {STALLED}")
+            }
+            RequestError::MessageTooLarge(error) => error.fmt(f),
+        }
+    }
 }
 
 /// The cause of a timeout during a stall, and its remedy.

@@ -9,7 +9,7 @@ use amqp_codec::{DecodeError, MethodId, ReplyCode, ShortStr};
 
 use super::reason::{Reason, Subject};
 use super::reply_text;
-use super::text::{BROKER_SAYS, OneLine, short_text};
+use super::text::{BROKER_SAYS, Chain, OneLine, short_text};
 use crate::message::Publication;
 
 /// A protocol violation by the peer. The client closes the channel with [`Violation::code`]. If the violation is not
@@ -194,7 +194,7 @@ pub enum CloseCause {
     RecoverOnStream,
 }
 
-/// An I/O error that can be cloned.
+/// An I/O error that can be cloned. `{:#}` also shows the causes.
 #[derive(Debug, Clone)]
 pub struct IoError(Arc<std::io::Error>);
 
@@ -218,6 +218,9 @@ impl From<std::io::Error> for IoError {
 
 impl fmt::Display for IoError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() {
+            return Chain(self).fmt(f);
+        }
         self.0.fmt(f)
     }
 }

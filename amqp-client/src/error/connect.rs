@@ -26,15 +26,13 @@ pub struct Attempt {
     pub error: AttemptError,
 }
 
-/// Why an attempt to connect to one address failed.
+/// Why an attempt to connect to one address failed. `{:#}` also shows the causes.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AttemptError {
     /// The host name could not be resolved.
-    #[error("the name cannot be resolved")]
     Resolve(#[source] io::Error),
     /// The host name has no address.
-    #[error("the name has no address")]
     NoAddress,
     /// The TCP connection could not be established.
     #[error(transparent)]
@@ -47,13 +45,28 @@ pub enum AttemptError {
     Handshake(#[from] HandshakeError),
     /// The attempt timed out. The time until the connect deadline is divided among the attempts. This attempt used up
     /// its share, or exceeded the handshake deadline.
-    #[error("{phase} took longer than {after:?}")]
     Timeout {
         /// The step that timed out.
         phase: Phase,
         /// The time that was allowed for the step.
         after: Duration,
     },
+}
+
+impl fmt::Display for AttemptError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            _ if f.alternate() => Chain(self).fmt(f),
+            AttemptError::Resolve(_) => f.write_str("the name cannot be resolved"),
+            AttemptError::NoAddress => f.write_str("the name has no address"),
+            AttemptError::Connect(error) => error.fmt(f),
+            AttemptError::Tls(error) => error.fmt(f),
+            AttemptError::Handshake(error) => error.fmt(f),
+            AttemptError::Timeout { phase, after } => {
+                write!(f, "{phase} took longer than {after:?}")
+            }
+        }
+    }
 }
 
 /// A step in opening a connection.

@@ -8,7 +8,7 @@ use amqp_codec::{DecodeError, ProtocolHeader};
 
 use super::Closed;
 use super::reason::Reason;
-use super::text::Invisible;
+use super::text::{Chain, Invisible};
 use crate::auth::AuthError;
 use crate::config::ConfigError;
 
@@ -34,21 +34,17 @@ impl fmt::Display for Step {
     }
 }
 
-/// Why a connection could not be opened.
+/// Why a connection could not be opened. `{:#}` also shows the causes.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum HandshakeError {
     /// The server answered with another protocol's header.
-    #[error("the server speaks {0}")]
     Protocol(ProtocolHeader),
     /// The server expects TLS. Probably the port is wrong, or the URI should begin with `amqps`.
-    #[error("the server expects TLS on this port (amqps)")]
     TlsExpected,
     /// The first bytes from the server are neither a frame nor a protocol header.
-    #[error("the server does not speak AMQP: {0}")]
     NotAmqp(DecodeError),
     /// The server speaks a version of AMQP that this library does not support.
-    #[error("the server speaks AMQP {major}-{minor}")]
     Version {
         /// Major version in connection.start.
         major: u8,
@@ -59,26 +55,19 @@ pub enum HandshakeError {
     #[error(transparent)]
     Authentication(#[from] AuthError),
     /// The server refused the credentials.
-    #[error("the server refused the credentials: {0}")]
     CredentialsRefused(Arc<Closed>),
     /// The server ended the stream after it received the credentials, which probably means that it refused them. A
     /// server without the capability `authentication_failure_close` gives no reason when it refuses credentials.
-    #[error("the stream ended after the credentials were sent: probably the server refused them")]
     CredentialsProbablyRefused(#[source] Arc<Closed>),
     /// The virtual host does not exist, or the user has no permission to use it.
-    #[error("the server refused the virtual host: {}{}{}", .0, empty_name_hint(.0), invisible_hint(.0))]
     VirtualHostRefused(Arc<Closed>),
     /// The server's connection limit for the node, the virtual host or the user has been reached.
-    #[error("the server allows no more connections: {0}")]
     TooManyConnections(Arc<Closed>),
     /// Client and server cannot agree on frame size or number of channels.
     #[error(transparent)]
     Tune(#[from] TuneError),
     /// The login frame (connection.start-ok or connection.secure-ok) is larger than any broker accepts, so the client
     /// did not send it.
-    #[error(
-        "the login frame has {size} bytes including the client properties, but brokers accept at most {max}"
-    )]
     LoginTooLarge {
         /// The size of the login frame in bytes, including the client properties.
         size: usize,
@@ -87,10 +76,6 @@ pub enum HandshakeError {
     },
     /// The server ended the stream after the client sent a login frame (connection.start-ok or connection.secure-ok) of
     /// more than 4,096 bytes. RabbitMQ before 4.1 does not accept such large login frames.
-    #[error(
-        "the stream ended after a login of {size} bytes: probably the server takes only 4096, as RabbitMQ does before 4.1, \
-         or it refused the credentials"
-    )]
     LoginProbablyTooLarge {
         /// The size of the login frame in bytes, including the client properties.
         size: usize,
@@ -100,10 +85,6 @@ pub enum HandshakeError {
     },
     /// The server ended the stream after the client asked for a frame_max below 8,192. RabbitMQ 4.1 and later require
     /// at least 8,192.
-    #[error(
-        "the stream ended after a frame_max of {frame_max} was requested: probably the server requires at least 8192, as \
-         RabbitMQ does from 4.1 on"
-    )]
     FrameMaxProbablyRefused {
         /// The frame_max that the client asked for.
         frame_max: u32,
@@ -112,7 +93,6 @@ pub enum HandshakeError {
         closed: Arc<Closed>,
     },
     /// The connection ended during the handshake.
-    #[error("the connection ended {step}")]
     Closed {
         /// The step at which the handshake stopped.
         step: Step,
@@ -123,6 +103,56 @@ pub enum HandshakeError {
     /// The options given to [`proto::Connection::new`](crate::proto::Connection::new) are invalid. Nothing was sent.
     #[error(transparent)]
     Config(ConfigError),
+}
+
+impl fmt::Display for HandshakeError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            _ if f.alternate() => Chain(self).fmt(f),
+            HandshakeError::Protocol(header) => write!(f, "the server speaks {header}"),
+            HandshakeError::TlsExpected => {
+                f.write_str("the server expects TLS on this port (amqps)")
+            }
+            HandshakeError::NotAmqp(error) => write!(f, "the server does not speak AMQP: {error}"),
+            HandshakeError::Version { major, minor } => {
+                write!(f, "the server speaks AMQP {major}-{minor}")
+            }
+            HandshakeError::Authentication(error) => error.fmt(f),
+            HandshakeError::CredentialsRefused(closed) => {
+                write!(f, "the server refused the credentials: {closed}")
+            }
+            HandshakeError::CredentialsProbablyRefused(_) => f.write_str(
+                "the stream ended after the credentials were sent: \
+                 probably the server refused them",
+            ),
+            HandshakeError::VirtualHostRefused(closed) => write!(
+                f,
+                "the server refused the virtual host: {closed}{}{}",
+                empty_name_hint(closed),
+                invisible_hint(closed)
+            ),
+            HandshakeError::TooManyConnections(closed) => {
+                write!(f, "the server allows no more connections: {closed}")
+            }
+            HandshakeError::Tune(error) => error.fmt(f),
+            HandshakeError::LoginTooLarge { size, max } => write!(
+                f,
+                "the login frame has {size} bytes including the client properties, but brokers accept at most {max}"
+            ),
+            HandshakeError::LoginProbablyTooLarge { size, .. } => write!(
+                f,
+                "the stream ended after a login of {size} bytes: probably the server takes only 4096, as RabbitMQ does before 4.1, \
+                 or it refused the credentials"
+            ),
+            HandshakeError::FrameMaxProbablyRefused { frame_max, .. } => write!(
+                f,
+                "the stream ended after a frame_max of {frame_max} was requested: probably the server requires at least 8192, as \
+                 RabbitMQ does from 4.1 on"
+            ),
+            HandshakeError::Closed { step, .. } => write!(f, "the connection ended {step}"),
+            HandshakeError::Config(error) => error.fmt(f),
+        }
+    }
 }
 
 /// Explains the empty virtual host, which people name by mistake.

@@ -3,6 +3,8 @@
 //! The asynchronous handles, such as `Connection` and `Channel`, return [`Error`]. An `Error` wraps a typed cause.
 //! There are types for malformed bytes ([`DecodeError`](amqp_codec::DecodeError)), protocol violations by the peer
 //! ([`Violation`]), the end of a channel or connection ([`Closed`]) and invalid calls ([`UsageError`]).
+//!
+//! Print any of these errors with `{:#}` to see its causes too, on the same line.
 
 mod call;
 mod closed;
@@ -17,9 +19,7 @@ pub use call::{NotSent, PublishError, RequestError, UsageError};
 pub(crate) use closed::{BrokerText, Refiner};
 pub use closed::{CloseCause, Closed, Initiator, IoError, Violation};
 pub use handshake::{HandshakeError, Step};
-#[cfg(feature = "tokio")]
-pub(crate) use text::Chain;
-pub(crate) use text::{Invisible, NoControls, OneLine, is_invisible, short_text};
+pub(crate) use text::{Chain, Invisible, NoControls, OneLine, is_invisible, short_text};
 pub use too_large::MessageTooLarge;
 
 pub use amqp_codec::link::TuneError;

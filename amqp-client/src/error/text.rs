@@ -8,10 +8,17 @@ use amqp_codec::ShortStr;
 pub(super) const BROKER_SAYS: &str = "; the broker says: ";
 
 /// Displays an error and its causes on one line, with the broker's reply text only once.
-#[cfg(feature = "tokio")]
+///
+/// Each error is formatted with `{}`, so an error's `Display` can use this type for `{:#}`.
 pub(crate) struct Chain<'a>(pub(crate) &'a dyn std::error::Error);
 
-#[cfg(feature = "tokio")]
+impl Chain<'_> {
+    /// Whether `text` already shows `cause`. A chain moves the broker's reply text to its end.
+    pub(crate) fn shows(text: &str, cause: &str) -> bool {
+        cause.split(BROKER_SAYS).all(|part| text.contains(part))
+    }
+}
+
 impl fmt::Display for Chain<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(source) = self.0.source() else {

@@ -1,6 +1,8 @@
 use std::fmt;
 use std::io;
 
+use super::Chain;
+
 pub(crate) const NO_COMMON_ALGORITHM: &str = "probably no algorithm is in common; a server key on the curve P-521 needs the feature `aws-lc`";
 
 /// TLS failed before the connection was open.
@@ -87,10 +89,11 @@ impl TlsError {
     }
 }
 
-/// Shows the [`TlsReason`], and the remedy if it is known.
+/// Shows the [`TlsReason`], and the remedy if it is known. `{:#}` also shows the causes.
 impl fmt::Display for TlsError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.advice {
+            _ if f.alternate() => Chain(self).fmt(f),
             Some(advice) => write!(f, "{} ({advice})", self.reason),
             None => self.reason.fmt(f),
         }

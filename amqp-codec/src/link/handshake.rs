@@ -98,9 +98,11 @@
 //!   Unless its `heartbeat` is 0, the peer expects heartbeats. [`Heartbeat`](super::Heartbeat) says when to send them.
 
 use alloc::collections::VecDeque;
+use core::fmt;
 
 use super::TuneError;
 use crate::connection::{CloseOk, TuneOk};
+use crate::error::Chain;
 use crate::{Frame, Method, MethodId, ReplyCode, ShortStr, Table, TooLong, table};
 
 mod client;
@@ -135,12 +137,11 @@ impl Negotiated {
     }
 }
 
-/// Why a handshake failed.
+/// Why a handshake failed. `{:#}` also shows the causes.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum HandshakeError {
     /// The peer sent connection.close. RabbitMQ refuses a login with 403, and a virtual host with 530.
-    #[error("the peer refused the connection with {code}: {text:?}")]
     RefusedByPeer {
         /// The peer's reply code.
         code: ReplyCode,
@@ -148,7 +149,6 @@ pub enum HandshakeError {
         text: ShortStr<'static>,
     },
     /// [`ServerHandshake::refuse`] was called.
-    #[error("the client was refused with {code}: {text:?}")]
     Refused {
         /// The reply code that was passed to `refuse`.
         code: ReplyCode,
@@ -156,7 +156,6 @@ pub enum HandshakeError {
         text: ShortStr<'static>,
     },
     /// The server speaks another version than 0-9.
-    #[error("the server speaks AMQP {major}-{minor}, not 0-9")]
     Version {
         /// The server's major version.
         major: u8,
@@ -164,26 +163,51 @@ pub enum HandshakeError {
         minor: u8,
     },
     /// The client chose a mechanism that the server does not offer.
-    #[error("the mechanism {0:?} was not offered")]
     Mechanism(ShortStr<'static>),
     /// The two sides cannot agree on the limits.
     #[error(transparent)]
     Tune(#[from] TuneError),
     /// The peer sent a method that does not belong at this point of the handshake.
-    #[error("{0} is not expected")]
     UnexpectedMethod(MethodId),
     /// The peer sent content, or used another channel than 0.
-    #[error("a frame on channel {channel} is not part of the handshake")]
     UnexpectedFrame {
         /// The channel of the frame.
         channel: u16,
     },
     /// The name that was passed to [`ClientHandshake::virtual_host`] has more than 255 bytes.
-    #[error("the name of the virtual host is too long")]
     VirtualHost(#[source] TooLong),
     /// The caller gave an answer that the last step had not asked for.
-    #[error("the handshake got an answer that it had not asked for")]
     NotAsked,
+}
+
+impl fmt::Display for HandshakeError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            _ if f.alternate() => Chain(self).fmt(f),
+            HandshakeError::RefusedByPeer { code, text } => {
+                write!(f, "the peer refused the connection with {code}: {text:?}")
+            }
+            HandshakeError::Refused { code, text } => {
+                write!(f, "the client was refused with {code}: {text:?}")
+            }
+            HandshakeError::Version { major, minor } => {
+                write!(f, "the server speaks AMQP {major}-{minor}, not 0-9")
+            }
+            HandshakeError::Mechanism(name) => write!(f, "the mechanism {name:?} was not offered"),
+            HandshakeError::Tune(error) => error.fmt(f),
+            HandshakeError::UnexpectedMethod(method) => write!(f, "{method} is not expected"),
+            HandshakeError::UnexpectedFrame { channel } => write!(
+                f,
+                "a frame on channel {channel} is not part of the handshake"
+            ),
+            HandshakeError::VirtualHost(_) => {
+                f.write_str("the name of the virtual host is too long")
+            }
+            HandshakeError::NotAsked => {
+                f.write_str("the handshake got an answer that it had not asked for")
+            }
+        }
+    }
 }
 
 /// The state that both sides have.

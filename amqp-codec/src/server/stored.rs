@@ -1,12 +1,14 @@
 //! The form of a message on a disk.
 
 use alloc::vec::Vec;
+use core::fmt;
 
 use bytes::{BufMut, Bytes};
 use nom::Parser;
 
 use super::Message;
 use crate::basic::Properties;
+use crate::error::Chain;
 use crate::primitive::{Parsed, be_u64, take};
 use crate::{Content, DecodeError, Limits, ShortStr};
 
@@ -70,23 +72,37 @@ fn part(input: &[u8]) -> Parsed<'_, &[u8]> {
     take(usize::try_from(len).unwrap_or(usize::MAX))(rest)
 }
 
-/// Why [`Message::from_stored`] cannot read a record.
+/// Why [`Message::from_stored`] cannot read a record. `{:#}` also shows the causes.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoredError {
     /// A later release wrote the record, or it is not a message.
-    #[error("the stored message has the unknown version {0}")]
     UnknownVersion(u8),
     /// The record is shorter than its lengths say.
-    #[error("the stored message is cut short")]
     Truncated,
     /// The record is longer than its lengths say.
-    #[error("bytes follow the stored message")]
     TrailingBytes,
     /// The properties or their headers are malformed.
-    #[error("the stored message has malformed properties")]
     Properties(#[source] DecodeError),
     /// The names and properties have 4 GiB or more, which no message has.
-    #[error("the properties of the stored message are too large")]
     TooLarge,
+}
+
+impl fmt::Display for StoredError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            _ if f.alternate() => Chain(self).fmt(f),
+            StoredError::UnknownVersion(version) => {
+                write!(f, "the stored message has the unknown version {version}")
+            }
+            StoredError::Truncated => f.write_str("the stored message is cut short"),
+            StoredError::TrailingBytes => f.write_str("bytes follow the stored message"),
+            StoredError::Properties(_) => {
+                f.write_str("the stored message has malformed properties")
+            }
+            StoredError::TooLarge => {
+                f.write_str("the properties of the stored message are too large")
+            }
+        }
+    }
 }

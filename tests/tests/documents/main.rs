@@ -2,6 +2,7 @@
 //! the documents, and their links.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod error_causes;
 mod markdown;
 
 use std::collections::{BTreeSet, HashSet};

@@ -1,14 +1,13 @@
 //! The error for one part of a topology. Events carry it, and so does the error of a call.
 
-use std::fmt::Display;
+use std::fmt::{self, Display};
 
 use crate::client::broker_errors::refuses_transient_queues;
 use crate::error::reason::Reason;
-use crate::error::{BrokerText, Error};
+use crate::error::{BrokerText, Chain, Error};
 
-/// A part of a topology that could not be declared.
+/// A part of a topology that could not be declared. `{:#}` also shows the causes.
 #[derive(Debug, thiserror::Error)]
-#[error("{what} cannot be declared{}{}", because(.argument, .error), BrokerText(.error.closed()))]
 #[non_exhaustive]
 pub struct NotDeclared {
     /// The type and name of the part, for example `the queue 'billing'`.
@@ -28,6 +27,17 @@ impl NotDeclared {
             argument: differing_argument(&error),
             error,
         }
+    }
+}
+
+impl Display for NotDeclared {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() {
+            return Chain(self).fmt(f);
+        }
+        let reason = because(&self.argument, &self.error);
+        let reply = BrokerText(self.error.closed());
+        write!(f, "{} cannot be declared{reason}{reply}", self.what)
     }
 }
 

@@ -6,6 +6,7 @@ use std::fmt::{self, Display};
 use std::time::Duration;
 
 use crate::client::metrics::snapshot::Failure;
+use crate::error::Chain;
 
 type BoxError = Box<dyn Error + Send + Sync>;
 
@@ -101,7 +102,7 @@ fn with_causes(error: &dyn Error) -> String {
     let causes = std::iter::successors(error.source(), |&cause| cause.source()).take(32);
     causes.fold(format!("{error:#}"), |text, cause| {
         let cause = cause.to_string();
-        match text.contains(&cause) {
+        match Chain::shows(&text, &cause) {
             true => text,
             false => format!("{text}: {cause}"),
         }
