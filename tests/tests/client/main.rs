@@ -48,6 +48,7 @@ mod flood;
 mod flush;
 mod frugality;
 mod isolation;
+mod large_transactions;
 mod live;
 mod load;
 mod missing;

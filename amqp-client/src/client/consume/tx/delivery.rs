@@ -126,6 +126,11 @@ impl TxDelivery {
     /// commit waits for the broker, so this is much faster than a [`commit`](Self::commit) for
     /// each.
     ///
+    /// **Keep to 10,000 publishes in one call**, for all deliveries together. That is the default
+    /// [limit](crate::guide::guarantees#too-many-publishes-in-one-transaction) of RabbitMQ 4.3.6,
+    /// above which the commit fails as `NotCommitted`. Repeating such a commit uses up a quorum
+    /// queue's delivery limit, and can lose the other prefetched messages too.
+    ///
     /// # Errors
     /// Like [`commit`](Self::commit), for all deliveries together. The error is also `NotCommitted` if they are from
     /// different subscriptions, or from before and after an interruption.
