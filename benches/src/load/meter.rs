@@ -68,12 +68,12 @@ impl Meter {
     }
 
     /// The message of this number is about to be published.
-    pub(super) fn begin(&self, number: u64) {
+    pub fn begin(&self, number: u64) {
         self.stamp(number, 0);
     }
 
     /// The message of this number has its outcome.
-    pub(super) fn end(&self, number: u64) {
+    pub fn end(&self, number: u64) {
         self.stamp(number, 1);
     }
 
