@@ -1,3 +1,4 @@
+#[cfg(feature = "std")]
 use core::{fmt, iter};
 
 use thiserror::Error;
@@ -131,8 +132,10 @@ pub enum EncodeError {
 
 /// Displays an error and its causes on one line. Each is formatted with `{}`, so an error's
 /// `Display` can use this type for `{:#}`.
+#[cfg(feature = "std")]
 pub(crate) struct Chain<'a>(pub(crate) &'a dyn core::error::Error);
 
+#[cfg(feature = "std")]
 impl fmt::Display for Chain<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.0)?;
