@@ -9,8 +9,8 @@ use amqp_client::client::{
     Batch, FireAndForget, Requester, Server, Transaction, TxDelivery, TxSubscription, Worker,
 };
 use amqp_client::{
-    Channel, Client, Confirm, ConfirmChannel, Connection, Consumer, Error, Events, Message,
-    Publisher, Subscription, TxChannel,
+    BareConfirm, Channel, Client, Confirm, ConfirmChannel, Connection, Consumer, Error, Events,
+    Message, Publisher, Subscription, TxChannel,
 };
 
 fn any<T>() -> T {
@@ -52,6 +52,7 @@ fn of_a_connection(connection: &Connection, channel: &ConfirmChannel) {
     send(channel.publish("", "queue", any()));
     send_and_sync(channel.wait_for_confirms(any()));
     send_and_sync(any::<Confirm>());
+    send_and_sync(any::<BareConfirm>());
     send_and_sync(any::<&mut TxChannel>().commit());
     send_and_sync(any::<&mut TxChannel>().rollback());
     send_and_sync(any::<&mut Consumer>().next());

@@ -85,9 +85,9 @@ fn check_outcome(end: ConfirmEnd, known: Option<&PublishTruth>) -> Result<(), St
     let agrees = match end {
         ConfirmEnd::Acked => known.acked == Some(true) && !known.returned,
         ConfirmEnd::Nacked => known.acked == Some(false),
-        ConfirmEnd::Returned(FollowedBy::Ack) => known.acked == Some(true) && known.returned,
-        ConfirmEnd::Returned(FollowedBy::Nack) => false,
-        ConfirmEnd::Returned(FollowedBy::Nothing) => known.returned,
+        ConfirmEnd::Returned(Some(FollowedBy::Ack)) => known.acked == Some(true) && known.returned,
+        ConfirmEnd::Returned(Some(FollowedBy::Nack)) => false,
+        ConfirmEnd::Returned(Some(FollowedBy::Nothing) | None) => known.returned,
         ConfirmEnd::TimedOut | ConfirmEnd::Unknown { .. } | ConfirmEnd::Dropped => true,
     };
     match agrees {
@@ -136,31 +136,25 @@ fn check_numbers(world: &World, token: u64, log: &Log) {
     }
 }
 
-/// A message in the stream of returns was returned once, and is no outcome.
+/// A message in the stream of returns was returned once, and is no outcome. Empty messages are
+/// counted together, so a message that has lost its body is one too many.
 fn check_returns(world: &World, token: u64, log: &Log, truth: &Truth) {
     let Some(channel) = truth.channel(token) else {
         return;
     };
     let returns = log.returns.get(&token).into_iter().flatten();
     let who = Who::connection(channel.connection).channel(token);
-    let mut left: BTreeMap<u64, i64> = BTreeMap::new();
+    let mut left: BTreeMap<Option<u64>, i64> = BTreeMap::new();
     let known = channel.publishes.iter().chain(&channel.unconfirmed);
     for known in known.filter(|known| known.returned) {
-        if let Some(id) = known.id {
-            *left.entry(id).or_default() += 1;
-        }
+        *left.entry(known.id).or_default() += 1;
     }
     let claimed = log.publishes.iter().filter(|one| one.token == token);
     for published in claimed.clone() {
-        if let (
-            Some(id),
-            PublishEnd::Confirmed {
-                end: ConfirmEnd::Returned(_),
-                ..
-            },
-        ) = (published.id, published.end)
+        if let PublishEnd::Confirmed { end, .. } = published.end
+            && matches!(end, ConfirmEnd::Returned(_))
         {
-            *left.entry(id).or_default() -= 1;
+            *left.entry(published.id).or_default() -= 1;
         }
     }
     for id in returns {
@@ -169,23 +163,23 @@ fn check_returns(world: &World, token: u64, log: &Log, truth: &Truth) {
         if *left < 0 {
             who.fault(
                 world,
-                format_args!("message {id} is among the returns, more often than it came back"),
+                format_args!("message {id:?} is among the returns, more often than it came back"),
             );
         }
     }
     // A return that a nack follows is told as that nack.
     for published in claimed {
-        if let (Some(id), PublishEnd::Confirmed { end, .. }) = (published.id, published.end)
+        if let PublishEnd::Confirmed { end, .. } = published.end
             && matches!(end, ConfirmEnd::Nacked)
         {
-            left.remove(&id);
+            left.remove(&published.id);
         }
     }
     let lost = left.iter().find(|(_, left)| **left > 0);
     if let Some((id, _)) = lost.filter(|_| log.returns_read.contains(&token)) {
         who.fault(
             world,
-            format_args!("message {id} came back, and nobody was told"),
+            format_args!("message {id:?} came back, and nobody was told"),
         );
     }
 }

@@ -28,8 +28,10 @@ pub(crate) struct Log {
     pub(crate) given_up: BTreeSet<(u64, u64)>,
     /// The client's own counts for a channel.
     pub(crate) counts: BTreeMap<u64, Counts>,
-    /// Numbers of messages from the stream of returns, by token.
-    pub(crate) returns: BTreeMap<u64, Vec<u64>>,
+    /// Numbers of messages from the stream of returns, by token. `None` is an empty body.
+    pub(crate) returns: BTreeMap<u64, Vec<Option<u64>>>,
+    /// Publishes that lost their bodies right after the call, by token and sequence number.
+    pub(crate) released: BTreeSet<(u64, u64)>,
     /// Channels whose returned messages were all read after each publish was settled.
     pub(crate) returns_read: BTreeSet<u64>,
     pub(crate) transactions: Vec<Transacted>,
@@ -62,7 +64,8 @@ pub(crate) enum PublishEnd {
 pub(crate) enum ConfirmEnd {
     Acked,
     Nacked,
-    Returned(FollowedBy),
+    /// A `BareOutcome` does not say what followed the return.
+    Returned(Option<FollowedBy>),
     TimedOut,
     Unknown {
         written: bool,

@@ -115,6 +115,12 @@ fn opens_behind_a_backlog_use_up_the_channel_numbers() {
     runner::run(CONNECTIONS, 7_195_504_042_678..7_195_504_042_679);
 }
 
+/// In this seed confirms are dropped after `without_message`, and the broker returns their messages.
+#[test]
+fn returns_of_released_bodies_are_whole() {
+    runner::run(CONNECTIONS, 118..119);
+}
+
 #[test]
 fn the_client_tells_the_truth_and_ends_every_call() {
     let orders = [

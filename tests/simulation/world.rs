@@ -9,7 +9,7 @@ use super::plan::Plan;
 use super::truth::Truth;
 
 /// What some hundred seeds have [seen](Journal::saw).
-pub(crate) const REACHED: [&str; 26] = [
+pub(crate) const REACHED: [&str; 31] = [
     "acked",
     "all channels opened",
     "blocked event",
@@ -36,6 +36,11 @@ pub(crate) const REACHED: [&str; 26] = [
     "unknown: channel closed",
     "unknown: connection closed, unwritten",
     "unknown: timed out",
+    "without message: acked",
+    "without message: in the stream of returns",
+    "without message: nacked",
+    "without message: returned",
+    "without message: unknown",
 ];
 
 pub(crate) struct World {

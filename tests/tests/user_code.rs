@@ -12,8 +12,8 @@ use std::task::{Context, Wake, Waker};
 
 use amqp_client::codec::{LongStr, ReplyCode, connection, short};
 use amqp_client::{
-    AuthError, ConfirmChannel, ConfirmOptions, ConnectOptions, Connection, Credentials, Limits,
-    Login, Mechanism, Message, Outcome, Sasl,
+    AuthError, BareOutcome, ConfirmChannel, ConfirmOptions, ConnectOptions, Connection,
+    Credentials, Limits, Login, Mechanism, Message, Outcome, Sasl,
 };
 use amqp_test_support::scripted::{
     MemoryPeer, PIPE, confirm_channel, confirming, connected_with, on_a_thread, poll_once,
@@ -87,13 +87,14 @@ fn a_body_may_wait_for_a_thread_that_publishes() {
 
 /// A body that asks the connection something when it is dropped.
 struct AskingBody {
+    bytes: Vec<u8>,
     connection: Connection,
     is_dropped: UnboundedSender<()>,
 }
 
 impl AsRef<[u8]> for AskingBody {
     fn as_ref(&self) -> &[u8] {
-        b"x"
+        &self.bytes
     }
 }
 
@@ -105,16 +106,44 @@ impl Drop for AskingBody {
     }
 }
 
-/// Publishes a message with such a body, and drops its `Confirm`.
+/// Returns such a body, and a receiver that learns of its drop.
+fn asking_body(connection: &Connection, len: usize) -> (Bytes, UnboundedReceiver<()>) {
+    let (is_dropped, dropped) = unbounded_channel();
+    let body = Bytes::from_owner(AskingBody {
+        bytes: vec![b'x'; len],
+        connection: connection.clone(),
+        is_dropped,
+    });
+    (body, dropped)
+}
+
+/// A small body is copied to the outgoing buffer. A large one is needed until it is written.
+#[test]
+fn without_message_frees_a_body_before_its_confirm_and_outside_the_lock() {
+    on_a_thread("the body is dropped", async {
+        let (mut peer, connection, channel, on) = confirming().await;
+        for len in [1, 2048, 8192, 4 * PIPE] {
+            let (body, mut dropped) = asking_body(&connection, len);
+            let confirm = channel.publish("", "q", Message::new(body)).await.unwrap();
+            assert!(dropped.is_empty(), "{len}");
+
+            let confirm = confirm.without_message();
+            assert_eq!(peer.expect_publish().await.body, vec![b'x'; len]);
+            dropped.recv().await.unwrap();
+            assert_eq!(channel.status().bytes_in_flight, len);
+
+            peer.send_ack(on, confirm.sequence_number(), false).await;
+            assert_eq!(confirm.await, BareOutcome::Acked);
+        }
+    });
+}
+
+/// Publishes a message with an [`AskingBody`], and drops its `Confirm`.
 async fn publish_and_forget(
     connection: &Connection,
     channel: &ConfirmChannel,
 ) -> UnboundedReceiver<()> {
-    let (is_dropped, dropped) = unbounded_channel();
-    let body = Bytes::from_owner(AskingBody {
-        connection: connection.clone(),
-        is_dropped,
-    });
+    let (body, dropped) = asking_body(connection, 1);
     let message = Message::new(body).mandatory();
     drop(channel.publish("", "nowhere", message).await.unwrap());
     dropped

@@ -2,25 +2,63 @@
 
 use std::time::Duration;
 
-use amqp_client::codec::ShortStr;
+use amqp_client::codec::{ReplyCode, ShortStr};
 use amqp_client::error::{CloseCause, Error, ErrorKind, NotSent, PublishError};
 use amqp_client::{
-    Channel, Confirm, ConfirmChannel, ConfirmOptions, Counts, Message, Outcome, Publication,
-    Returned, UnknownReason,
+    BareOutcome, Channel, Confirm, ConfirmChannel, ConfirmOptions, Counts, Message, Outcome,
+    Publication, Returned, UnknownReason,
 };
 use futures_util::{FutureExt as _, StreamExt as _};
 
 use super::actor::Actor;
+use super::any_confirm::{AnyConfirm, AnyOutcome};
 use super::{calls, consuming};
 use crate::broker::body;
 use crate::explain::Who;
 use crate::log::{ConfirmEnd, PublishEnd, Published};
+use crate::random::Random;
+use crate::world::World;
 
 /// A publish whose outcome is awaited.
 struct Pending {
-    confirm: Confirm,
+    confirm: AnyConfirm,
     publication: Publication,
     id: Option<u64>,
+}
+
+/// When the program calls `without_message`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Release {
+    Never,
+    AtOnce,
+    BeforeWait,
+    BeforeDrop,
+}
+
+impl Pending {
+    /// Calls `without_message` if the seed has chosen this moment for the publish.
+    fn maybe_release(mut self, now: Release, world: &World, who: Who) -> Self {
+        use Release::{AtOnce, BeforeDrop, BeforeWait, Never};
+
+        let token = who.token.unwrap_or_default();
+        let seq = self.confirm.sequence_number();
+        // A draw from the actor's source would change the steps of the pinned seeds.
+        let mut random = Random::of(world.seed, "release", (token << 32) | seq);
+        if random.pick(&[Never, Never, AtOnce, AtOnce, BeforeWait, BeforeDrop]) != now {
+            return self;
+        }
+
+        world.note(format_args!(
+            "{}: {seq} on {token} without message",
+            who.connection
+        ));
+        let plays_rabbitmq = world.plan.races.is_some();
+        if now == AtOnce && plays_rabbitmq && self.id.is_some() {
+            world.log().released.insert((token, seq));
+        }
+        self.confirm = self.confirm.without_message();
+        self
+    }
 }
 
 /// The limits of a channel.
@@ -181,7 +219,7 @@ async fn close(actor: &mut Actor, channel: &ConfirmChannel, who: Who) {
             }
         }
         2 => {
-            let code = amqp_client::codec::ReplyCode::REPLY_SUCCESS;
+            let code = ReplyCode::REPLY_SUCCESS;
             let closing = channel.close_with(code, "enough");
             if let Some(Err(error)) = actor.risky(what, plan.deadlines.close, closing).await {
                 who.explain_error(&world, "close", &error);
@@ -212,11 +250,14 @@ pub(super) fn returned_unclaimed(actor: &Actor, returned: &Returned, who: Who) {
     let world = &actor.world;
     let Some(token) = who.token else { return };
     world.saw("return without a confirm");
-    let body = returned.publication.message.body();
-    if body.is_empty() {
-        return;
+    if let Some(seq) = returned.number
+        && world.log().released.contains(&(token, seq))
+    {
+        world.saw("without message: in the stream of returns");
     }
-    match crate::broker::number_of(body) {
+    let body = returned.publication.message.body();
+    let id = (!body.is_empty()).then(|| crate::broker::number_of(body));
+    match id.transpose() {
         Ok(id) => world.log().returns.entry(token).or_default().push(id),
         Err(error) => who.fault(world, format_args!("a return: {error}")),
     }
@@ -398,11 +439,15 @@ fn sent(
     who: Who,
 ) -> Option<Pending> {
     match result {
-        Ok(confirm) => Some(Pending {
-            confirm,
-            publication,
-            id,
-        }),
+        Ok(confirm) => {
+            let confirm = AnyConfirm::Ordinary(confirm);
+            let pending = Pending {
+                confirm,
+                publication,
+                id,
+            };
+            Some(pending.maybe_release(Release::AtOnce, &actor.world, who))
+        }
         Err(error) => {
             not_sent(actor, &error, &publication, who);
             record(actor, who, id, PublishEnd::NotSent);
@@ -495,7 +540,8 @@ fn is_settled(waited: &Result<u64, Error>) -> bool {
 }
 
 /// Awaits an outcome.
-async fn settle(actor: &mut Actor, mut one: Pending, who: Who) {
+async fn settle(actor: &mut Actor, one: Pending, who: Who) {
+    let mut one = one.maybe_release(Release::BeforeWait, &actor.world, who);
     let bound = actor.world.plan.deadlines.confirm;
     let seq = one.confirm.sequence_number();
     let what = format!("{}: outcome of {seq} on {:?}", who.connection, who.token);
@@ -506,21 +552,30 @@ async fn settle(actor: &mut Actor, mut one: Pending, who: Who) {
 }
 
 fn dropped(actor: &Actor, one: Pending, who: Who) {
+    let one = one.maybe_release(Release::BeforeDrop, &actor.world, who);
     let seq = one.confirm.sequence_number();
     let end = ConfirmEnd::Dropped;
     record(actor, who, one.id, PublishEnd::Confirmed { seq, end });
 }
 
-fn settled(actor: &Actor, one: Pending, outcome: Outcome, who: Who) {
+fn settled(actor: &Actor, one: Pending, outcome: AnyOutcome, who: Who) {
     let world = &actor.world;
     let seq = one.confirm.sequence_number();
+    let word = word(&outcome);
     world.note(format_args!(
-        "{}: outcome of {seq} on {:?}: {}",
-        who.connection,
-        who.token,
-        word(&outcome)
+        "{}: outcome of {seq} on {:?}: {word}",
+        who.connection, who.token
     ));
-    world.saw(word(&outcome));
+    world.saw(word);
+    let end = match outcome {
+        AnyOutcome::Ordinary(outcome) => ordinary_end(world, &one, outcome, who),
+        AnyOutcome::Bare(outcome) => bare_end(world, seq, outcome, who),
+    };
+    record(actor, who, one.id, PublishEnd::Confirmed { seq, end });
+}
+
+fn ordinary_end(world: &World, one: &Pending, outcome: Outcome, who: Who) -> ConfirmEnd {
+    let seq = one.confirm.sequence_number();
     let end = match &outcome {
         Outcome::Acked => ConfirmEnd::Acked,
         Outcome::Nacked(_) => ConfirmEnd::Nacked,
@@ -531,31 +586,9 @@ fn settled(actor: &Actor, one: Pending, outcome: Outcome, who: Who) {
                     format_args!("publish {seq} was returned as {returned:?}"),
                 );
             }
-            ConfirmEnd::Returned(returned.followed_by)
+            ConfirmEnd::Returned(Some(returned.followed_by))
         }
-        Outcome::Unknown { reason, .. } => match reason {
-            UnknownReason::TimedOut => {
-                if world.plan.calm {
-                    who.fault(world, format_args!("publish {seq} timed out"));
-                }
-                ConfirmEnd::TimedOut
-            }
-            UnknownReason::ChannelClosed(closed) | UnknownReason::Refused(closed) => {
-                who.explain(world, "outcome", closed);
-                ConfirmEnd::Unknown { written: true }
-            }
-            UnknownReason::ConnectionClosed { closed, written } => {
-                if let Some(CloseCause::Abandoned) = closed.cause {
-                    who.fault(world, format_args!("the connection's task has died"));
-                }
-                who.explain(world, "outcome", closed);
-                ConfirmEnd::Unknown { written: *written }
-            }
-            reason => {
-                who.fault(world, format_args!("publish {seq}: {reason:?}"));
-                ConfirmEnd::Unknown { written: true }
-            }
-        },
+        Outcome::Unknown { reason, .. } => unknown_end(world, seq, reason, who),
     };
     if let Some(publication) = outcome.into_publication()
         && publication != one.publication
@@ -565,34 +598,78 @@ fn settled(actor: &Actor, one: Pending, outcome: Outcome, who: Who) {
             format_args!("publish {seq}: another message came back: {publication:?}"),
         );
     }
-    record(actor, who, one.id, PublishEnd::Confirmed { seq, end });
+    end
 }
 
-fn word(outcome: &Outcome) -> &'static str {
+fn bare_end(world: &World, seq: u64, outcome: BareOutcome, who: Who) -> ConfirmEnd {
+    let end = match &outcome {
+        BareOutcome::Acked => ConfirmEnd::Acked,
+        BareOutcome::Nacked => ConfirmEnd::Nacked,
+        BareOutcome::Returned(code, _) => {
+            if *code != ReplyCode::NO_ROUTE {
+                who.fault(world, format_args!("publish {seq}: {outcome}"));
+            }
+            ConfirmEnd::Returned(None)
+        }
+        BareOutcome::Unknown(reason) => unknown_end(world, seq, reason, who),
+    };
+    if let Err(error) = outcome.into_result()
+        && let Some(publication) = error.into_publication()
+    {
+        who.fault(
+            world,
+            format_args!("publish {seq}: its error has a message: {publication:?}"),
+        );
+    }
+    end
+}
+
+fn unknown_end(world: &World, seq: u64, reason: &UnknownReason, who: Who) -> ConfirmEnd {
+    match reason {
+        UnknownReason::TimedOut => {
+            if world.plan.calm {
+                who.fault(world, format_args!("publish {seq} timed out"));
+            }
+            ConfirmEnd::TimedOut
+        }
+        UnknownReason::ChannelClosed(closed) | UnknownReason::Refused(closed) => {
+            who.explain(world, "outcome", closed);
+            ConfirmEnd::Unknown { written: true }
+        }
+        UnknownReason::ConnectionClosed { closed, written } => {
+            if let Some(CloseCause::Abandoned) = closed.cause {
+                who.fault(world, format_args!("the connection's task has died"));
+            }
+            who.explain(world, "outcome", closed);
+            ConfirmEnd::Unknown { written: *written }
+        }
+        reason => {
+            who.fault(world, format_args!("publish {seq}: {reason:?}"));
+            ConfirmEnd::Unknown { written: true }
+        }
+    }
+}
+
+fn word(outcome: &AnyOutcome) -> &'static str {
+    use AnyOutcome::{Bare, Ordinary};
+
     match outcome {
-        Outcome::Acked => "acked",
-        Outcome::Nacked(_) => "nacked",
-        Outcome::Returned(_) => "returned",
-        Outcome::Unknown {
-            reason: UnknownReason::TimedOut,
-            ..
-        } => "unknown: timed out",
-        Outcome::Unknown {
-            reason: UnknownReason::ChannelClosed(_),
-            ..
-        } => "unknown: channel closed",
-        Outcome::Unknown {
-            reason: UnknownReason::Refused(_),
-            ..
-        } => "unknown: refused",
-        Outcome::Unknown {
-            reason: UnknownReason::ConnectionClosed { written: true, .. },
-            ..
-        } => "unknown: connection closed",
-        Outcome::Unknown {
-            reason: UnknownReason::ConnectionClosed { written: false, .. },
-            ..
-        } => "unknown: connection closed, unwritten",
-        Outcome::Unknown { .. } => "unknown: other",
+        Ordinary(Outcome::Acked) => "acked",
+        Ordinary(Outcome::Nacked(_)) => "nacked",
+        Ordinary(Outcome::Returned(_)) => "returned",
+        Ordinary(Outcome::Unknown { reason, .. }) => match reason {
+            UnknownReason::TimedOut => "unknown: timed out",
+            UnknownReason::ChannelClosed(_) => "unknown: channel closed",
+            UnknownReason::Refused(_) => "unknown: refused",
+            UnknownReason::ConnectionClosed { written: true, .. } => "unknown: connection closed",
+            UnknownReason::ConnectionClosed { written: false, .. } => {
+                "unknown: connection closed, unwritten"
+            }
+            _ => "unknown: other",
+        },
+        Bare(BareOutcome::Acked) => "without message: acked",
+        Bare(BareOutcome::Nacked) => "without message: nacked",
+        Bare(BareOutcome::Returned(..)) => "without message: returned",
+        Bare(BareOutcome::Unknown(_)) => "without message: unknown",
     }
 }

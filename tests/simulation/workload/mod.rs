@@ -2,6 +2,7 @@
 //! time, drop futures at any moment, and close what other tasks use.
 
 mod actor;
+mod any_confirm;
 mod calls;
 mod confirms;
 mod consuming;

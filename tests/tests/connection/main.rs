@@ -103,5 +103,6 @@ mod returns;
 mod topology;
 mod truth;
 mod tx;
+mod without_message;
 
 use amqp_test_support::{broker, live as support};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{LazyLock, Mutex, MutexGuard};
 
 use amqp_client::proto::Delivery;
-use amqp_client::{Error, Message, Outcome};
+use amqp_client::{BareOutcome, Error, Message, Outcome};
 use bytes::Bytes;
 
 use crate::queues::{Kind, Queue, Usage};
@@ -52,12 +52,7 @@ impl Ledger {
         match &outcome {
             Outcome::Acked => self.confirm(id),
             Outcome::Nacked(_) => {}
-            Outcome::Returned(_) => {
-                let state = self.state();
-                ensure(state.is_excused(id), || {
-                    format!("{} exists, but {outcome}", state.messages[id].queue.name)
-                })?;
-            }
+            Outcome::Returned(_) => self.check_unroutable(id)?,
             Outcome::Unknown { .. } => {
                 return Err(match outcome.closed() {
                     Some(closed) => std::sync::Arc::new(closed.clone()).into(),
@@ -66,6 +61,40 @@ impl Ledger {
             }
         }
         Ok(())
+    }
+
+    pub(crate) fn bare_outcome(&self, id: Id, outcome: BareOutcome) -> Result<(), Error> {
+        match outcome {
+            BareOutcome::Acked => self.confirm(id),
+            BareOutcome::Nacked => {}
+            BareOutcome::Returned(..) => self.check_unroutable(id)?,
+            BareOutcome::Unknown(_) => {
+                let error = outcome.into_result().unwrap_err();
+                return Err(match error.closed() {
+                    Some(closed) => std::sync::Arc::new(closed.clone()).into(),
+                    None => Error::other(format!("{error:#}")),
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that a message from the stream of returns is intact.
+    pub(crate) fn returned(&self, message: &Message) -> Result<(), Error> {
+        let id = message.properties().message_id.unwrap_or_default();
+        let id: Id = id.to_string_lossy().parse().map_err(Error::other)?;
+        let size = self.state().messages[id].size;
+        ensure(*message.body() == body(id, size), || {
+            format!("message {id} was returned with another body")
+        })
+    }
+
+    fn check_unroutable(&self, id: Id) -> Result<(), Error> {
+        let state = self.state();
+        ensure(state.is_excused(id), || {
+            let queue = &state.messages[id].queue.name;
+            format!("{queue} exists, but message {id} was returned")
+        })
     }
 
     /// The broker has acked or committed the message.

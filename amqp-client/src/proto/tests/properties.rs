@@ -174,6 +174,10 @@ proptest! {
                         Ok(publish_number) => {
                             prop_assert!(has_room);
                             let tag = session.status(id).last;
+                            // The model is the same with or without the body.
+                            if len % 3 == 0 {
+                                prop_assert!(session.conn.release_body(&id, PublishSeq(tag)).is_some());
+                            }
                             // The timeout of the publish starts at the next `transmit`.
                             session.transmit();
                             let at = session.now;
@@ -375,6 +379,9 @@ proptest! {
             for n in 0..5 {
                 session.publish(confirming, mandatory(format!("{n}")));
                 session.publish(confirming, plain("x"));
+            }
+            for seq in [1, 4, 7, 10] {
+                prop_assert!(session.conn.release_body(&confirming, PublishSeq(seq)).is_some());
             }
         }
         let mut settled = BTreeMap::new();

@@ -179,7 +179,8 @@ impl<M: Mode> Session<'_, M> {
         let cancel = async {
             for _ in 0..self.actor.rng.choice([0, 50]).unwrap() {
                 let (_, message) = self.message(&queue, 16);
-                self.channel.publish("", &queue.name, message).await?;
+                let sent = self.channel.publish("", &queue.name, message).await?;
+                self.forget(sent);
             }
             self.actor.pause().await;
             self.read_to_end(reader).await

@@ -38,6 +38,7 @@ impl<M: Mode> Session<'_, M> {
             Ending::RefusedBodies => self.refused_bodies().await?,
             Ending::CrossingCloses => self.crossing_closes().await?,
         }
+        self.check_publishes()?;
         self.await_confirms().await
     }
 

@@ -2,6 +2,7 @@
 
 use amqp_client::error::UsageError;
 use amqp_client::{Consume, DIRECT_REPLY_TO, Error, Message};
+use futures_util::{FutureExt as _, StreamExt as _};
 
 use super::session::{Mode, Session};
 use crate::ledger::Id;
@@ -51,11 +52,25 @@ impl<M: Mode> Session<'_, M> {
         (id, message)
     }
 
+    /// The count of publishes chooses the kind of confirm, so that a seed keeps its steps.
     pub(super) fn track(&mut self, queue: &Queue, id: Id, sent: M::Sent) {
         match M::confirm(sent) {
-            Some(confirm) => self.confirms.push((id, confirm)),
+            Some(confirm) => match self.published % 10 {
+                0 => drop(confirm.without_message()),
+                2 | 5 | 8 => self.bare_confirms.push((id, confirm.without_message())),
+                _ => self.confirms.push((id, confirm)),
+            },
             None if queue.keeps_commits() => self.uncommitted.push(id),
             None => {}
+        }
+    }
+
+    /// Drops the confirm, every second time after `without_message`.
+    pub(super) fn forget(&self, sent: M::Sent) {
+        if let Some(confirm) = M::confirm(sent)
+            && self.published.is_multiple_of(2)
+        {
+            drop(confirm.without_message());
         }
     }
 
@@ -63,7 +78,29 @@ impl<M: Mode> Session<'_, M> {
         for (id, confirm) in self.confirms.drain(..) {
             self.seed.ledger.outcome(id, confirm.await)?;
         }
+        for (id, confirm) in self.bare_confirms.drain(..) {
+            self.seed.ledger.bare_outcome(id, confirm.await)?;
+        }
         Ok(())
+    }
+
+    /// The returns of dropped confirms are intact, and no bytes stay in flight without a publish.
+    pub(super) fn check_publishes(&self) -> Result<(), Error> {
+        let Some(channel) = M::confirming(&self.channel) else {
+            return Ok(());
+        };
+        let mut returns = channel.returns();
+        while let Some(Some(next)) = returns.next().now_or_never() {
+            // Large bodies can exceed the limit of unread returns.
+            if let Ok(returned) = next {
+                self.seed.ledger.returned(&returned.publication.message)?;
+            }
+        }
+
+        let status = channel.status();
+        ensure(status.in_flight > 0 || status.bytes_in_flight == 0, || {
+            format!("bytes are in flight without a publish: {status:?}")
+        })
     }
 
     /// Sends a request and reads its reply. An ack of the reply must be refused, even though 3.10

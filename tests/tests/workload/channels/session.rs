@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use amqp_client::{Channel, Confirm, Consumer, Error, TxChannel, mode};
+use amqp_client::{
+    BareConfirm, Channel, Confirm, ConfirmChannel, Consumer, Error, TxChannel, mode,
+};
 
 use super::actor::Actor;
 use super::consuming::Reader;
@@ -30,6 +32,7 @@ pub(super) struct Session<'a, M> {
     pub(super) replies: Option<Consumer>,
     pub(super) deliveries: Deliveries,
     pub(super) confirms: Vec<(Id, Confirm)>,
+    pub(super) bare_confirms: Vec<(Id, BareConfirm)>,
     /// The publishes that the next commit confirms.
     pub(super) uncommitted: Vec<Id>,
     pub(super) published: usize,
@@ -51,6 +54,7 @@ impl<'a, M: Mode> Session<'a, M> {
             replies: None,
             deliveries: Deliveries::default(),
             confirms: Vec::new(),
+            bare_confirms: Vec::new(),
             uncommitted: Vec::new(),
             published: 0,
             has_read_stream: false,
@@ -83,6 +87,7 @@ impl<'a, M: Mode> Session<'a, M> {
     }
 
     async fn take(&mut self, step: Step) -> Result<(), Error> {
+        self.check_publishes()?;
         match step {
             Step::Publish => self.publish_some().await,
             Step::PublishLarge => self.publish_large().await,
@@ -117,6 +122,10 @@ pub(super) trait Mode: mode::Mode + Sized {
         None
     }
 
+    fn confirming(_: &Channel<Self>) -> Option<&ConfirmChannel> {
+        None
+    }
+
     fn transactional(_: &mut Channel<Self>) -> Option<&mut TxChannel> {
         None
     }
@@ -127,6 +136,10 @@ impl Mode for mode::Plain {}
 impl Mode for mode::Confirms {
     fn confirm(sent: Confirm) -> Option<Confirm> {
         Some(sent)
+    }
+
+    fn confirming(channel: &ConfirmChannel) -> Option<&ConfirmChannel> {
+        Some(channel)
     }
 }
 
