@@ -16,6 +16,7 @@ mod event;
 mod flush;
 mod gather;
 mod handle;
+mod handover;
 mod later;
 mod offline;
 mod room;

@@ -15,6 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::time::Sleep;
 
 use super::gather::Gather;
+use super::handover::{Handover, WokenBy, spend_budget};
 use super::later::Later;
 use super::state::{Shared, State};
 use crate::error::{CloseCause, Closed, IoError};
@@ -55,6 +56,7 @@ pub(super) struct Task<T> {
     read_in_turn: usize,
     batch: Batch,
     gather: Gather,
+    handover: Handover,
     /// A scratch buffer for work that runs after the state is unlocked. It is kept to reuse its allocation.
     later: Later,
     /// The total number of bytes that the transport has accepted.
@@ -88,6 +90,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
             read_in_turn: 0,
             batch: Batch::new(),
             gather: Gather::default(),
+            handover: Handover::default(),
             later: Later::default(),
             written: 0,
             unflushed: false,
@@ -412,10 +415,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Future for Task<T> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let this = self.get_mut();
-        if this
-            .gather
-            .should_yield(!this.shared.read(State::is_asleep))
-        {
+        let woken_by = this.shared.read(State::woken_by);
+        if this.gather.should_yield(woken_by != WokenBy::Runtime) {
             // The next turn sees from this whether a handle has added more.
             let listen = |state: &mut State| state.set_asleep(cx.waker());
             this.shared.with_task(&mut this.later, listen);
@@ -423,6 +424,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Future for Task<T> {
             return Poll::Pending;
         }
         let now = tokio::time::Instant::now().into_std();
+        let should_end_row = this.handover.should_end_row(woken_by);
         this.read_in_turn = 0;
         for _ in 0..ROUNDS_PER_TURN {
             if this.linger_until.is_none()
@@ -436,6 +438,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Future for Task<T> {
                 None => this.poll_round(cx, now),
             };
             if round.is_pending() {
+                if should_end_row && this.batch.is_empty() {
+                    spend_budget();
+                }
                 return Poll::Pending;
             }
             if this.read_in_turn >= READ_BYTES_PER_TURN {
