@@ -14,7 +14,7 @@ use crate::error::{
     Attempt, AttemptError, CloseCause, Closed, HandshakeError, Initiator, NotSent, Phase, Step,
     TlsReason, UsageError,
 };
-use crate::outcome::{Outcome, UnknownReason};
+use crate::outcome::{BareOutcome, UnknownReason};
 use crate::uri::UriError;
 
 type Label = Cow<'static, str>;
@@ -204,15 +204,12 @@ pub(super) fn commit(error: &CommitError) -> &'static str {
     }
 }
 
-pub(super) fn outcome(outcome: &Outcome) -> &'static str {
+pub(super) fn outcome(outcome: &BareOutcome) -> &'static str {
     match outcome {
-        Outcome::Returned(_) => "unroutable",
-        Outcome::Nacked(_) => "nacked",
-        Outcome::Unknown {
-            reason: UnknownReason::ConnectionStalled,
-            ..
-        } => "consumer too slow",
-        Outcome::Acked | Outcome::Unknown { .. } => "no answer",
+        BareOutcome::Returned(..) => "unroutable",
+        BareOutcome::Nacked => "nacked",
+        BareOutcome::Unknown(UnknownReason::ConnectionStalled) => "consumer too slow",
+        BareOutcome::Acked | BareOutcome::Unknown(_) => "no answer",
     }
 }
 
