@@ -136,6 +136,10 @@ impl Contest {
                 seconds: Spread::of(times.seconds.iter().copied()),
                 rate: Spread::of(times.rate.iter().copied()),
                 cpu_ns: Spread::of(times.cpu.iter().copied()),
+                cpu_ns_by_round: rounds
+                    .iter()
+                    .map(|round| round.as_ref().ok().map(cpu_ns))
+                    .collect(),
                 broker_cpu_ns: Spread::of(times.broker_cpu.iter().copied()),
                 sleeps: Spread::of(times.sleeps.iter().copied()),
                 peak_memory: Spread::of(times.peak_memory.iter().copied()),
@@ -209,6 +213,10 @@ impl Entry {
     }
 }
 
+fn cpu_ns(report: &Report) -> f64 {
+    report.cpu.as_nanos() as f64 / report.acked as f64
+}
+
 /// What each round says of a message.
 struct Times {
     seconds: Vec<f64>,
@@ -231,7 +239,7 @@ impl Times {
         Times {
             seconds: each(&|report| report.wall.as_secs_f64()),
             rate: each(&|report| report.acked as f64 / report.wall.as_secs_f64()),
-            cpu: each(&|report| report.cpu.as_nanos() as f64 / report.acked as f64),
+            cpu: each(&cpu_ns),
             broker_cpu: reports
                 .iter()
                 .filter_map(|report| Some(report.broker_cpu_ns? as f64 / report.acked as f64))

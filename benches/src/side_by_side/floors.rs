@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::Part;
-use super::lead::Time;
-use super::results::{Row, SOCKET};
+use super::lead::{self, Lead, Time};
+use super::results::{OUR_BARE_LOOP, Row, SOCKET};
 use super::spread::short;
 use crate::load::Failure;
 
@@ -43,6 +43,8 @@ enum Figure {
     Allocations,
     SystemCalls,
     PeakMb,
+    BareCpuLead,
+    BarePeakMb,
 }
 
 impl Floors {
@@ -78,9 +80,9 @@ impl Figure {
             measured: "nothing".into(),
             reached: false,
         };
-        let at_least = |what: &str, time: Time| {
+        let at_least = |what: &str, lead: Option<Lead<'_>>| {
             let mut target: Target = unmeasured(what, "at least");
-            if let Some(lead) = time.lead(rows) {
+            if let Some(lead) = lead {
                 target.ours = Some(lead.our_time.to_string());
                 target.peer = Some(format!("{} {}", lead.peer.client, lead.peer_time));
                 target.measured = lead.ratio.to_string();
@@ -96,9 +98,10 @@ impl Figure {
             }
             target
         };
+        let peak_mb = |row: &Row| Some(row.peak_memory?.max / 1e6);
         match self {
-            Figure::CpuLead => at_least("lead in CPU time", Time::Cpu),
-            Figure::RateLead => at_least("lead in elapsed time", Time::Elapsed),
+            Figure::CpuLead => at_least("lead in CPU time", Time::Cpu.lead(rows)),
+            Figure::RateLead => at_least("lead in elapsed time", Time::Elapsed.lead(rows)),
             Figure::P50Ratio => at_most(
                 "p50 in that of a blocking socket",
                 |row| row.client == SOCKET,
@@ -107,9 +110,13 @@ impl Figure {
             Figure::Instructions => at_most("instructions", Row::is_ours, |row| row.instructions),
             Figure::Allocations => at_most("allocations", Row::is_ours, |row| row.allocations),
             Figure::SystemCalls => at_most("system calls", Row::is_ours, |row| row.system_calls),
-            Figure::PeakMb => at_most("resident MB", Row::is_ours, |row| {
-                Some(row.peak_memory?.max / 1e6)
-            }),
+            Figure::PeakMb => at_most("resident MB", Row::is_ours, peak_mb),
+            Figure::BareCpuLead => at_least("lead of `without_message`", lead::of_bare_loop(rows)),
+            Figure::BarePeakMb => at_most(
+                "resident MB of `without_message`",
+                |row| row.client == OUR_BARE_LOOP,
+                peak_mb,
+            ),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::results::Row;
+use super::results::{OUR_BARE_LOOP, Row};
 use super::spread::Spread;
 
 /// How often chance alone may put one of two equal programs ahead.
@@ -29,6 +29,18 @@ impl Time {
     /// The smallest lead in the rows of one work, over the peers that finished most of the rounds.
     pub(super) fn lead(self, rows: &[Row]) -> Option<Lead<'_>> {
         let ours: &Row = rows.iter().find(|row| row.is_ours())?;
+        self.smallest_lead(ours, rows, |peer| match self {
+            Time::Cpu => peer.cpu_ratio,
+            Time::Elapsed => peer.rate_ratio,
+        })
+    }
+
+    fn smallest_lead<'a>(
+        self,
+        ours: &'a Row,
+        rows: &'a [Row],
+        ratio: impl Fn(&Row) -> Option<Spread>,
+    ) -> Option<Lead<'a>> {
         rows.iter()
             .filter(|row| row.is_peer() && row.finished_most_rounds())
             .filter_map(|peer| {
@@ -37,10 +49,7 @@ impl Time {
                     peer,
                     our_time: self.microseconds(ours)?,
                     peer_time: self.microseconds(peer)?,
-                    ratio: match self {
-                        Time::Cpu => peer.cpu_ratio?,
-                        Time::Elapsed => peer.rate_ratio?,
-                    },
+                    ratio: ratio(peer)?,
                 })
             })
             .min_by(|one, other| one.ratio.median.total_cmp(&other.ratio.median))
@@ -52,6 +61,15 @@ impl Time {
             Time::Elapsed => row.rate?.inverse().times(1e6),
         })
     }
+}
+
+/// The smallest lead in CPU time of our loop with `without_message`, in the rows of one work.
+pub(super) fn of_bare_loop(rows: &[Row]) -> Option<Lead<'_>> {
+    let ours = rows.iter().find(|row| row.client == OUR_BARE_LOOP)?;
+    Time::Cpu.smallest_lead(ours, rows, |peer| {
+        let rounds = peer.cpu_ns_by_round.iter().zip(&ours.cpu_ns_by_round);
+        Spread::of(rounds.filter_map(|(&theirs, &ours)| Some(theirs? / ours?)))
+    })
 }
 
 /// Where we stand against another program, by a sign test on the rounds.
@@ -120,6 +138,24 @@ mod tests {
             peer[..wins].fill(2.0);
             assert_eq!(Standing::of_pairs(&peer, &[1.0; 11]).unwrap().word(), word);
         }
+    }
+
+    #[test]
+    fn the_bare_loop_is_compared_in_the_rounds_that_a_peer_has_finished() {
+        let times = [
+            (OURS, [Some(1.0); 3]),
+            (OUR_BARE_LOOP, [Some(1.0), Some(2.0), Some(4.0)]),
+            ("peer", [None, Some(4.0), Some(12.0)]),
+        ];
+        let rows = times.map(|(client, rounds)| Row {
+            client: client.into(),
+            cpu_ns: Spread::of(rounds.into_iter().flatten()),
+            cpu_ns_by_round: rounds.into(),
+            finished: 2,
+            ..Row::default()
+        });
+        let lead = of_bare_loop(&rows).unwrap();
+        assert_eq!(lead.ratio.to_string(), "2.50 (2.00 to 3.00)");
     }
 
     #[test]

@@ -15,7 +15,7 @@ const COMPARED: [(&str, &[&str]); 2] = [
     ),
     (
         include_str!("../../peers/Cargo.lock"),
-        &["amqp-client", "bunny-rs", "lapin", "tokio"],
+        &["amqp-client", "bunny-rs", "hopf-amqp", "lapin", "tokio"],
     ),
 ];
 

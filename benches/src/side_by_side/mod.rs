@@ -87,7 +87,7 @@ impl Options {
 /// A part of the comparison.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Part {
-    /// `Client` and four other clients, on a broker that stores nothing and on a classic queue.
+    /// `Client` and five other clients, on a broker that stores nothing and on a classic queue.
     #[value(aliases = ["publish", "consume"])]
     Targets,
     /// The same clients on a quorum queue of RabbitMQ.

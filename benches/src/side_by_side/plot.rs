@@ -68,7 +68,7 @@ fn draw_one(file: &Path, plot: &Plot) -> Result<(), Failure> {
 
 /// Draws a panel for each work, with a bar for the CPU time of each client. Each panel has its own scale from 0.
 pub(super) fn draw_bars(file: &Path, rows: &[Row]) -> Result<(), Failure> {
-    const PANEL: (u32, u32) = (480, 124);
+    const PANEL: (u32, u32) = (480, 141);
     const LONGEST_BAR: f64 = 320.0;
     let works: Vec<&[Row]> = Row::by_work(rows).collect();
     let lines: usize = works.len().div_ceil(2);
@@ -87,7 +87,11 @@ pub(super) fn draw_bars(file: &Path, rows: &[Row]) -> Result<(), Failure> {
         for (name, y) in clients().zip((32..).step_by(17)) {
             panel.draw_text(name, &font, (24, y))?;
             let Some(time) = time(name) else {
-                panel.draw_text("finished no round", &font, (106, y))?;
+                let why = match rows.iter().any(|row| row.client == name) {
+                    true => "finished no round",
+                    false => "not measured",
+                };
+                panel.draw_text(why, &font, (106, y))?;
                 continue;
             };
             let end: i32 = 106 + (LONGEST_BAR * time / longest) as i32;

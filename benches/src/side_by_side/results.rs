@@ -18,7 +18,9 @@ pub(super) const OURS: &str = "amqp-client";
 pub(super) const SOCKET: &str = "blocking socket";
 /// Our client in the loop in which the peers publish.
 pub(super) const OUR_LOOP: &str = "amqp-client, a loop on a `ConfirmChannel`";
-/// The peer that is cheapest at publishing.
+/// The same loop, where it frees each body as the peers do.
+pub(super) const OUR_BARE_LOOP: &str = "amqp-client, a loop with `without_message`";
+/// The peer that is cheapest at publishing from a task.
 pub(super) const BUNNY: &str = "bunny-rs";
 /// That peer, where its loop does the work of a `Publisher`.
 pub(super) const BUNNY_KEEPING: &str = "bunny-rs, keeping each body";
@@ -75,6 +77,8 @@ pub struct Row {
     pub rate: Option<Spread>,
     /// Nanoseconds of processor time for each.
     pub cpu_ns: Option<Spread>,
+    /// That time in each round, if the round was finished.
+    pub cpu_ns_by_round: Vec<Option<f64>>,
     /// Its processor time in units of ours, round by round.
     pub cpu_ratio: Option<Spread>,
     /// Nanoseconds of the broker's processor time for each.
@@ -154,7 +158,8 @@ impl Row {
     /// Whether it is another project's, in its cheapest program.
     pub(super) fn is_peer(&self) -> bool {
         let is_baseline = self.client == SOCKET || self.client == Coder::Copy.name();
-        let is_variant = [OUR_LOOP, BUNNY_KEEPING, OTHER_BUILD].contains(&self.client.as_str());
+        let is_variant =
+            [OUR_LOOP, OUR_BARE_LOOP, BUNNY_KEEPING, OTHER_BUILD].contains(&self.client.as_str());
         !self.is_ours() && !is_baseline && !is_variant
     }
 }

@@ -1,8 +1,8 @@
 //! Tables in Markdown.
 
 use super::floors::Target;
-use super::lead::{Lead, Standing, Time};
-use super::results::{BUNNY, BUNNY_KEEPING, OTHER_BUILD, OUR_LOOP, OURS, Row, SOCKET};
+use super::lead::{self, Lead, Standing, Time};
+use super::results::{BUNNY_KEEPING, OTHER_BUILD, OUR_BARE_LOOP, OUR_LOOP, OURS, Row, SOCKET};
 use super::spread::{Spread, grouped, short};
 
 /// A column: its title, and what stands in it.
@@ -64,9 +64,7 @@ pub(super) fn summary(rows: &[Row]) -> String {
             Some(short(Time::Cpu.lead(rows)?.our_time.median))
         }),
         ("best peer, CPU µs", |rows| {
-            let lead: Lead<'_> = Time::Cpu.lead(rows)?;
-            let time: String = short(lead.peer_time.median);
-            Some(format!("{} {time}", lead.peer.client))
+            Time::Cpu.lead(rows).map(peer_and_time)
         }),
         ("blocking socket, CPU µs", |rows| cpu_time(rows, SOCKET)),
         ("lead in CPU time", |rows| {
@@ -83,9 +81,7 @@ pub(super) fn summary(rows: &[Row]) -> String {
             Some(format!("{ours} / {}", median(lead.peer.sleeps, 1e3)?))
         }),
         ("peak MB, ours / best peer", |rows| {
-            let lead: Lead<'_> = Time::Cpu.lead(rows)?;
-            let ours: String = median(lead.ours.peak_memory, 1e-6)?;
-            Some(format!("{ours} / {}", median(lead.peer.peak_memory, 1e-6)?))
+            peak_memories(Time::Cpu.lead(rows)?)
         }),
         ("left out", |rows| {
             let failing = rows.iter().filter(|row| !row.finished_most_rounds());
@@ -97,11 +93,30 @@ pub(super) fn summary(rows: &[Row]) -> String {
     render(&columns, &works)
 }
 
-/// A line for each work in which both we and bunny-rs publish in two ways.
-pub(super) fn like_for_like(rows: &[Row]) -> String {
-    let columns: [Column<'_, &[Row]>; 6] = [
+/// A line for each work, with the loops that free a body once it is written.
+pub(super) fn freeing_bodies(rows: &[Row]) -> String {
+    let columns: [Column<'_, &[Row]>; 5] = [
         ("work", |rows| Some(rows[0].work.clone())),
-        ("bunny-rs, a loop", |rows| cpu_time(rows, BUNNY)),
+        ("our `without_message`", |rows| {
+            cpu_time(rows, OUR_BARE_LOOP)
+        }),
+        ("best peer", |rows| {
+            lead::of_bare_loop(rows).map(peer_and_time)
+        }),
+        ("lead", |rows| {
+            Some(lead::of_bare_loop(rows)?.ratio.to_string())
+        }),
+        ("peak MB, ours / best peer", |rows| {
+            peak_memories(lead::of_bare_loop(rows)?)
+        }),
+    ];
+    render(&columns, &works_of(rows, OUR_BARE_LOOP))
+}
+
+/// A line for each work, with the programs that keep a body until its confirm.
+pub(super) fn keeping_bodies(rows: &[Row]) -> String {
+    let columns: [Column<'_, &[Row]>; 5] = [
+        ("work", |rows| Some(rows[0].work.clone())),
         ("our `ConfirmChannel`, a loop", |rows| {
             cpu_time(rows, OUR_LOOP)
         }),
@@ -142,6 +157,15 @@ fn cpu_time(rows: &[Row], client: &str) -> Option<String> {
 fn cpu_lead(rows: &[Row], client: &str) -> Option<String> {
     let row: &Row = row_of(rows, client)?;
     Some(with_standing(row.cpu_ratio?.to_string(), row.cpu_standing))
+}
+
+fn peer_and_time(lead: Lead<'_>) -> String {
+    format!("{} {}", lead.peer.client, short(lead.peer_time.median))
+}
+
+fn peak_memories(lead: Lead<'_>) -> Option<String> {
+    let ours = median(lead.ours.peak_memory, 1e-6)?;
+    Some(format!("{ours} / {}", median(lead.peer.peak_memory, 1e-6)?))
 }
 
 fn with_standing(lead: String, standing: Option<Standing>) -> String {

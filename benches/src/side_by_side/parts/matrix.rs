@@ -4,6 +4,7 @@ use amqp_client::QueueType;
 
 use super::{
     AMQPRS, CLIENT, CLOUDAMQP, Client, Job, LAPIN, LIKE_FOR_LIKE, NULL_BROKER, PEERS, RUN, SOCKET,
+    setting,
 };
 use crate::load::{Failure, Work};
 use crate::measure::Load;
@@ -59,7 +60,8 @@ const TLS: &[Line] = &[
     (NULL, SMALL, SUBSCRIPTION, 5_000),
 ];
 
-/// bunny-rs has another crypto provider, and CloudAMQP's client takes no private certificate authority.
+/// bunny-rs and hopf-amqp have another crypto provider, and CloudAMQP's client takes no private
+/// certificate authority.
 const PEERS_WITH_TLS: [Client; 2] = [AMQPRS, LAPIN];
 
 #[derive(Debug, Clone, Copy)]
@@ -117,6 +119,8 @@ fn page(part: Part, rounds: usize, rows: &[Row]) -> Vec<String> {
          explains, and otherwise *level*. That takes {wins} (a one-sided sign test at 5 %).\n\
          - Every publish has a newly allocated body, and is confirmed. A `Subscription` consumes \
          in one task, and acks each delivery.\n\
+         - A loop runs in a spawned task, unless its client is cheaper elsewhere. \
+         `docs/benchmarks.md` lists those cases, and the smaller window of hopf-amqp.\n\
          - *Sleeps* are counted for 1,000 messages. Each time that a thread sleeps and is woken \
          costs CPU time, on some machines more than a message does.\n\
          - The *blocking socket* in the tables below is not a client. It sends the same frames \
@@ -125,12 +129,17 @@ fn page(part: Part, rounds: usize, rows: &[Row]) -> Vec<String> {
     let mut page: Vec<String> = vec![table::summary(rows), terms];
     if part != Part::Tls {
         page.push(
-            "The peers publish in a loop, and free a body once it is written. `Publisher` keeps it \
-             until its confirm, so that it can send it again. This table has both ways for both \
-             clients, in CPU µs. The lead is that of `Publisher` over the loop that keeps each body."
+            "The peers publish in a loop, and free a body once it is written. A loop on our \
+             `ConfirmChannel` does the same with `without_message`. The times are CPU µs."
                 .into(),
         );
-        page.push(table::like_for_like(rows));
+        page.push(table::freeing_bodies(rows));
+        page.push(
+            "Otherwise we keep a body until its confirm, so that it can be sent again. The lead \
+             below is that of `Publisher` over a loop of bunny-rs that also keeps each body."
+                .into(),
+        );
+        page.push(table::keeping_bodies(rows));
     }
     if part != Part::Live {
         page.push(NULL_BROKER.into());
@@ -142,7 +151,7 @@ fn page(part: Part, rounds: usize, rows: &[Row]) -> Vec<String> {
     if part == Part::Targets {
         page.push(format!(
             "A `Worker` consumes with handlers that run in parallel. In *connect, publish 100, \
-             close*, each process lives for 100 messages, and its whole life counts.\n\n![The CPU time of five clients]({})",
+             close*, each process lives for 100 messages, and its whole life counts.\n\n![The CPU time of six clients]({})",
             plot::BARS
         ));
     }
@@ -174,7 +183,10 @@ impl Cell {
             false => &[],
         };
         let clients: Vec<Client> = [&[CLIENT], peers, variants, &[SOCKET]].concat();
-        let mut entries: Vec<Entry> = job.entries(context, &clients);
+        let mut entries: Vec<Entry> = clients
+            .into_iter()
+            .filter_map(|client| Some(setting::adapt(job, client)?.entry(context, client)))
+            .collect();
         if let Some(program) = &context.beside {
             let mut other: Entry = entries[0].clone();
             other.name = OTHER_BUILD.into();
@@ -194,7 +206,7 @@ impl Cell {
     fn measure(&self, context: &Context, brokers: &mut Brokers) -> Result<Vec<Row>, Failure> {
         let (work, window, _) = self.program;
         let (address, mut args) = brokers.reach(self.queue, self.tls)?;
-        args.extend(["--service".into(), "--new-bodies".into()]);
+        args.push("--new-bodies".into());
         if self.program == SHORT_LIFE {
             args.push("--whole-life".into());
         }

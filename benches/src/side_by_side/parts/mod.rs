@@ -5,6 +5,7 @@ mod growth;
 mod latency;
 mod matrix;
 mod memory;
+mod setting;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -34,7 +35,7 @@ pub(super) fn run(part: Part, context: &Context) -> Result<Measured, Failure> {
 }
 
 /// A load program, as it takes part.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 struct Client {
     name: &'static str,
     program: &'static str,
@@ -49,13 +50,15 @@ const RABBITMQ_C: Client = Client::new("rabbitmq-c", "load-rabbitmq-c");
 const AMQPRS: Client = Client::new("amqprs", "load-amqprs");
 const BUNNY: Client = Client::new(results::BUNNY, "load-bunny");
 const CLOUDAMQP: Client = Client::new("CloudAMQP", "load-cloudamqp");
+const HOPF: Client = Client::new("hopf-amqp", "load-hopf");
 const LAPIN: Client = Client::new("lapin", "load-lapin");
 
 /// The other clients in the main benchmark.
-const PEERS: [Client; 4] = [BUNNY, CLOUDAMQP, AMQPRS, LAPIN];
+const PEERS: [Client; 5] = [BUNNY, HOPF, CLOUDAMQP, AMQPRS, LAPIN];
 
-/// With the loop of bunny-rs and `Publisher`, these make two pairs that each do the same work.
-const LIKE_FOR_LIKE: [Client; 2] = [
+/// With the loop of bunny-rs and `Publisher`, these show both clients freeing and keeping bodies.
+const LIKE_FOR_LIKE: [Client; 3] = [
+    CLIENT.variant(results::OUR_BARE_LOOP, "--without-message"),
     CLIENT.variant(results::OUR_LOOP, "--channel"),
     BUNNY.variant(results::BUNNY_KEEPING, "--keep-bodies"),
 ];
@@ -127,16 +130,20 @@ impl Job {
         }
     }
 
+    fn entry(&self, context: &Context, client: Client) -> Entry {
+        Entry {
+            name: client.name.into(),
+            load: self.load(context, client),
+            count: self.count,
+        }
+    }
+
     /// All that are there.
     fn entries(&self, context: &Context, clients: &[Client]) -> Vec<Entry> {
         clients
             .iter()
             .filter(|client| client.program != RABBITMQ_C.program || context.programs.rabbitmq_c)
-            .map(|client| Entry {
-                name: client.name.into(),
-                load: self.load(context, *client),
-                count: self.count,
-            })
+            .map(|client| self.entry(context, *client))
             .collect()
     }
 }
