@@ -24,8 +24,9 @@ use crate::proto::{Authenticator, Batch, Input, trace_received, trace_sent};
 
 /// The initial and the largest size of a read. The size doubles after each read that filled the buffer.
 const READ_SIZES: (usize, usize) = (4 * 1024, 128 * 1024);
-/// The largest number of slices in one write.
-const MAX_WRITE_SLICES: usize = 64;
+/// The largest number of slices in one write. A body of 4 KiB or more takes two, so a full outgoing
+/// buffer of the default size needs only one write.
+const MAX_WRITE_SLICES: usize = 256;
 /// The number of frames or complete deliveries that are handled before the lock is released.
 const FRAMES_PER_LOCK: usize = 128;
 /// The maximum number of reads before the task writes again.
@@ -110,15 +111,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
         }
         let mut progress = false;
         while !self.batch.is_empty() && self.write_failure.is_none() {
-            let mut slices = [IoSlice::new(&[]); MAX_WRITE_SLICES];
-            let used = self.batch.chunks_vectored(&mut slices);
-            let transport: Pin<&mut T> = Pin::new(&mut self.transport);
-            let written: Poll<io::Result<usize>> = match &slices[..used] {
-                // The system call for one slice is cheaper.
-                [slice] => transport.poll_write(cx, slice),
-                slices => transport.poll_write_vectored(cx, slices),
-            };
-            match written {
+            match self.poll_write(cx) {
                 Poll::Ready(Ok(0)) => self.writing_failed(io::ErrorKind::WriteZero.into(), now),
                 Poll::Ready(Ok(count)) => {
                     self.batch.advance(count);
@@ -131,6 +124,20 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Task<T> {
             }
         }
         progress
+    }
+
+    /// Offers the rest of the batch to the transport once.
+    fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        let transport = Pin::new(&mut self.transport);
+        let first = self.batch.chunk();
+        if first.len() == self.batch.remaining() {
+            // The system call for one slice is cheaper.
+            return transport.poll_write(cx, first);
+        }
+
+        let mut slices = [IoSlice::new(&[]); MAX_WRITE_SLICES];
+        let used = self.batch.chunks_vectored(&mut slices);
+        transport.poll_write_vectored(cx, &slices[..used])
     }
 
     fn flush(&mut self, cx: &mut Context<'_>, now: Instant) {
