@@ -1,6 +1,6 @@
 //! Where each client of the main benchmark runs its loop, and how much it may have in flight.
 
-use super::{Client, HOPF, Job, SOCKET};
+use super::{Client, HOPF, Job, LAPIN, SOCKET};
 use crate::load::Work;
 
 /// hopf-amqp drops its connection if more bytes than this wait to be written.
@@ -22,7 +22,8 @@ pub(super) fn adapt(job: &Job, client: Client) -> Option<Job> {
     }
 
     job.args.push("--service".into());
-    if client != SOCKET {
+    let is_cheaper_in_main = client == LAPIN && job.work == Work::Confirmed;
+    if client != SOCKET && !is_cheaper_in_main {
         job.args.push("--spawn".into());
     }
     Some(job)
