@@ -15,7 +15,7 @@ pub(crate) enum Reason {
     ReplacedDuringGets,
     QueueNotFormed,
     KeptByLostNode,
-    /// The first two rows of docs/known-faults.md.
+    /// This reason and the next are faults that docs/known-faults.md describes.
     StrandedByStall,
     ResumedLate,
 }

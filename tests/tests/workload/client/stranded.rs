@@ -1,6 +1,7 @@
-//! Recognises the first of the known faults. Before RabbitMQ 3.13, the client replaces the channel
-//! of its publishers after a nack. The publishes on the old channel then stay on a connection that
-//! a consumer stalls. A reader that awaits such a publish keeps up the stall, and so it hangs.
+//! Recognises the known fault in which a stalled consumer holds up a confirm. Before RabbitMQ 3.13,
+//! the client replaces the channel of its publishers after a nack. The publishes on the old channel
+//! then stay on a connection that a consumer stalls. A reader that awaits such a publish keeps up
+//! the stall, and so it hangs.
 
 use std::collections::BTreeMap;
 

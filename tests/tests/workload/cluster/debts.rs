@@ -96,7 +96,7 @@ impl Debts {
             .is_some_and(|at| at.elapsed() < delay.min(BACKOFF.1))
     }
 
-    /// Whether the client may be in the long pause that is the second of its known faults.
+    /// Whether the client may be in the long pause after an unanswered consume, a known fault.
     pub(super) fn pauses_after_timeout(&self, queue: &str) -> bool {
         let Some(&timeout) = self.timeouts.lock().unwrap().get(queue) else {
             return false;
