@@ -26,6 +26,24 @@ use crate::proto::{Behaviour, ServerInfo};
 /// that are not yet written to the socket are lost. Before `main` returns, await the outcomes of your publishes, and
 /// then await [`close`](Self::close). Code that must leave the connection open can await
 /// [`flush`](Self::flush).
+///
+/// # Synchronous work
+/// The connection's task sends acks and heartbeats, and cannot run while your code keeps its thread
+/// busy. Some calls therefore yield to the runtime when that task is overdue. This also holds for
+/// the connections of a `Client`. The [guide](crate::guide::consuming#synchronous-work) says how
+/// much synchronous work is safe.
+///
+/// - Reading the next delivery yields if the task has not run for three quarters of the heartbeat
+///   interval.
+/// - A publish yields if the task has not run for a whole interval.
+/// - Without heartbeats, no call yields in this way.
+/// - Calls such as `ack`, `try_publish` and `next().now_or_never()` never yield. If a loop makes
+///   only such calls and awaits nothing, move its work to `tokio::task::spawn_blocking`.
+///
+/// Your program can notice a yield. A `timeout` around the call can fire. If you join calls on a
+/// channel, a later publish or a `wait_for_confirms` can overtake the publish that yields. To avoid
+/// yields, open the connection on a second runtime that does none of your work. In async code,
+/// write `runtime.spawn(Connection::open(url)).await`.
 #[derive(Clone)]
 pub struct Connection {
     core: Arc<ConnectionCore>,

@@ -99,7 +99,12 @@ impl Consume {
     /// A stream refuses 0 (406).
     ///
     /// The client buffers deliveries up to this limit, regardless of their size. Choose a small limit for a slow
-    /// consumer of large messages.
+    /// consumer of large messages. If you ack in batches, keep each batch within the limit, or the
+    /// consumer [stalls without an error](crate::guide::consuming#prefetch).
+    ///
+    /// **On LavinMQ, the consumers of one `Channel` share the limit that was set last.** A second
+    /// consumer with a limit of 0 can silently stall the first. Give each consumer its own channel,
+    /// as `Client` does. See the [page on brokers](crate::guide::brokers).
     pub fn prefetch(mut self, deliveries: u16) -> Self {
         self.prefetch = deliveries;
         self

@@ -86,7 +86,8 @@ macro_rules! settle_methods {
             self.settle(|view, tag| view.settle(tag, Settle::Reject { requeue: false }))
         }
 
-        /// Acks this message and all earlier unsettled deliveries on the channel.
+        /// Acks this message and all earlier unsettled deliveries on the channel. **That includes
+        /// the deliveries of the channel's other consumers**, even those that are still unread.
         ///
         /// # Errors
         /// Like [`ack`](Self::ack).
@@ -94,7 +95,8 @@ macro_rules! settle_methods {
             self.settle_multiple(Settle::Ack)
         }
 
-        /// Requeues this message and all earlier unsettled deliveries on the channel.
+        /// Requeues this message and all earlier unsettled deliveries on the channel, also those of
+        /// other consumers.
         ///
         /// # Errors
         /// Like [`ack`](Self::ack).
@@ -102,7 +104,8 @@ macro_rules! settle_methods {
             self.settle_multiple(Settle::Nack { requeue: true })
         }
 
-        /// Rejects this message and all earlier unsettled deliveries on the channel (basic.nack without requeue).
+        /// Rejects this message and all earlier unsettled deliveries on the channel, also those of
+        /// other consumers (basic.nack without requeue).
         ///
         /// # Errors
         /// Like [`ack`](Self::ack).

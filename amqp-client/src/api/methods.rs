@@ -61,8 +61,12 @@ impl<M> Channel<M> {
     /// Fewer settlements cause the pause if they add up to 32 with the unconfirmed publishes to
     /// their queue. Publishes through a named exchange count only if the queue is declared as a
     /// quorum queue, which may be done passively. Otherwise acks behind many such publishes can be
-    /// lost despite a flush. A queue that somebody has replaced can cause the pause whatever its
-    /// type, until you declare it again and then start a new consumer.
+    /// lost despite a flush. In these rules, a queue in the topology of a `Client` counts as
+    /// declared.
+    ///
+    /// If somebody else replaces a queue while you consume from it, a flush can pause even if the
+    /// new queue is classic or a stream. To end that, declare the new queue with its type, and then
+    /// start a new consumer. A subscription that resumes by itself does not count as new.
     ///
     /// Before RabbitMQ 3.13, publishes without confirms to a quorum queue can be lost even after
     /// this call has succeeded.
@@ -368,7 +372,8 @@ impl<M> Channel<M> {
     /// Gets one message from a queue (basic.get), or `None` if the queue is empty.
     ///
     /// **Declare a quorum queue with its type first**, if only passively. Otherwise a flush or close
-    /// may not [pause](crate::guide::channels#the-pause-for-quorum-queues) for the acks, so messages come back.
+    /// may not [pause](crate::guide::channels#the-pause-for-quorum-queues) for the acks, so
+    /// messages come back. That can happen if one [`Delivery::ack_multiple`] settles many gets.
     ///
     /// # Errors
     /// The server reports 404 if the queue does not exist. With a stream, RabbitMQ closes the connection (540).

@@ -42,6 +42,15 @@ use crate::error::{Error, OneLine};
 /// Before RabbitMQ 4.3 the requeue counts against their delivery limit, so do not drop a
 /// subscription to [pause](crate::guide::consuming#pausing).
 ///
+/// # A long pause
+/// While you pause, the prefetched messages stay unacked. If the pause may outlast the broker's
+/// consumer timeout, end the subscription in these steps, so that few unread messages can
+/// [count as failed](crate::guide::consuming#quorum-queues):
+///
+/// 1. Call [`set_prefetch`](Self::set_prefetch) with a limit of 1.
+/// 2. Handle the messages that have already arrived.
+/// 3. Drop the subscription.
+///
 /// # Messages that put it at risk
 /// To get past a message that is [too large](crate::guide::losses#messages-that-are-too-large),
 /// the subscription replaces its consumer, and keeps the old channel open. It keeps up to 64 such

@@ -118,7 +118,7 @@ pub(super) const TABLE: &[Row] = &[
     },
     Row {
         fault: Fault::KnownLimit,
-        title: "the queue is full, and the topology has its limit",
+        title: "the queue is full, and the topology states its limit",
         cells: [
             (Publisher, "Ok", 1, &[SentAgain]),
             (Ordered, "Ok", 1, &[SentAgain]),
@@ -144,7 +144,7 @@ pub(super) const TABLE: &[Row] = &[
     },
     Row {
         fault: Fault::CostlyMessage,
-        title: "the message ends the connection",
+        title: "the message makes the broker close the connection",
         cells: [
             (Publisher, "Unknown", 0, &[SentAgain, Reconnects]),
             (Ordered, "Unknown", 0, &[SentAgain, Reconnects, Stops]),
@@ -157,7 +157,7 @@ pub(super) const TABLE: &[Row] = &[
     },
     Row {
         fault: Fault::CostlyMessageAgain,
-        title: "another such message follows",
+        title: "a second message of that kind follows",
         cells: [
             (Publisher, "Unknown", 0, &[]),
             (Ordered, "Unknown", 0, &[Stops]),
@@ -183,7 +183,7 @@ pub(super) const TABLE: &[Row] = &[
     },
     Row {
         fault: Fault::Alarm,
-        title: "an alarm lasts",
+        title: "an alarm outlasts the deadline",
         cells: [
             (Publisher, "NotSent(Blocked)", 0, &[]),
             (Ordered, "NotSent(Blocked)", 0, &[Stops]),
@@ -196,7 +196,7 @@ pub(super) const TABLE: &[Row] = &[
     },
     Row {
         fault: Fault::NoFreeChannel,
-        title: "no channel becomes free",
+        title: "all channels stay in use",
         cells: [
             (Publisher, "NotSent(NoChannel)", 0, &[]),
             (Ordered, "NotSent(NoChannel)", 0, &[Stops]),

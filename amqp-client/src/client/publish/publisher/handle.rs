@@ -49,12 +49,22 @@ use crate::when::when;
 ///
 /// Alternatively, send the messages into the [`Sink`](futures_sink::Sink) that [`sink`](Self::sink) returns.
 ///
+/// Keep polling the publishes that you have started. The client gathers a burst of publishes into
+/// one write, so a publish that you leave unpolled can wait for a millisecond or two. It can wait
+/// longer on Windows, whose timers are coarser. On a runtime with one thread, it waits for all the
+/// synchronous work that follows.
+///
 /// # Order
 /// While nothing fails, the publishes to one exchange go out in the order in which their futures are first polled. A
 /// message that is retried arrives after later ones, unless you await each publish before the next, or use an
 /// [`ordered`](Self::ordered) publisher. After an unknown outcome a message may arrive twice, and the duplicate may
-/// arrive at any later time. Before RabbitMQ 4.0, there is
-/// [an exception for streams](crate::guide::publishing#order).
+/// arrive at any later time.
+///
+/// Before RabbitMQ 4.0, the messages for a stream of your topology go on
+/// [their own channel](crate::guide::clusters#streams-before-rabbitmq-40), so they can pass the
+/// other messages of their exchange. That matters if another service's queue gets both kinds. To
+/// keep the order for that queue, use an ordered publisher, or declare the queue's binding in your
+/// topology too. Either way, the stream loses the protection of its own channel.
 #[derive(Clone)]
 pub struct Publisher {
     pub(in crate::client) client: Arc<PublishState>,
@@ -102,7 +112,8 @@ impl Publisher {
     /// After a lost connection or channel, the unconfirmed messages are sent again in their order,
     /// before any new one. Some may then arrive twice. Ignoring duplicates, each queue gets the
     /// messages in order, unless one is rejected or unroutable, or the node of a classic queue
-    /// crashes.
+    /// crashes. A quorum queue that has lost its majority can also
+    /// [let later messages get ahead](crate::guide::clusters#order), without a lost connection.
     ///
     /// **The first call that returns an error stops the publisher for good**, and so does a call
     /// that is dropped after its first poll. The messages that were already sent get their own
