@@ -88,6 +88,13 @@ pub enum ClientEvent {
     ///
     /// With `no_ack`, a delivery that follows the broker's cancel is dropped without this event,
     /// like the rest of its deleted queue.
+    ///
+    /// A worker reports only a vanished queue that it had declared itself, so a process that starts
+    /// after the deletion cannot notice it.
+    ///
+    /// RabbitMQ's setting `relaxed_checks_on_redeclaration` lets you declare a quorum queue as
+    /// classic. The client then still prefetches less when messages are near their delivery limit,
+    /// but it logs no warning and reports no loss.
     #[non_exhaustive]
     MessagesLost {
         /// The queue of the subscription, or the one that has vanished.

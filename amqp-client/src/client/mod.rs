@@ -32,7 +32,7 @@
 //! | a confirm or an ack takes too long | fails with `Unknown` at the deadline; later ones get a new channel | if its ack is late, the broker closes the channel (RabbitMQ 4.3 cancels the consumer, and only on a quorum queue): see the next two rows | continues after the broker has closed its channel or cancelled its consumer |
 //! | the broker closes a channel | is repeated with the same id, or fails with `Invalid` if it caused the close | is delivered again; an ack returns [`Settled::ComesAgain`] | continues on a new channel |
 //! | the broker cancels a consumer | continues | stays valid, unless its classic queue went down; on RabbitMQ 4.3 it is delivered again, and an ack returns [`Settled::ComesAgain`] | continues when the queue exists |
-//! | a queue is unavailable | to other queues continues, [unless RabbitMQ stops reading](crate::guide::clusters#what-the-client-cannot-mend); it may also close the connection once | is delivered again if the connection closes | backs off, and continues when the queue is back |
+//! | a queue is unavailable | to other queues continues, [unless RabbitMQ stops reading](crate::guide::clusters#one-queue-stops-a-whole-connection); it may also close the connection once | is delivered again if the connection closes | backs off, and continues when the queue is back |
 //! | the connection is lost, or its token expires | is repeated with the same id on the next connection | is delivered again; an ack returns [`Settled::ComesAgain`] | continues on the next connection |
 //! | the broker restarts | is repeated with the same id, after its route is restored | is delivered again, if the queue is durable and the message persistent | continues after its queue is restored |
 //! | the broker blocks publishers | waits; fails at the deadline with [`NotSentReason::Blocked`], or with `Unknown` if it was sent before connection.blocked arrived | can be acked, but see below | continues, but see below |
@@ -56,6 +56,21 @@
 //! A message that is published again after an unknown outcome may arrive twice. Both copies have the same id, so
 //! consumers can recognise the duplicate. If no later attempt is acked, the publish fails with `Unknown`. There is one
 //! exception: if the broker refuses the message as invalid (reply code 406), the publish fails with `Invalid`.
+//!
+//! # When the client gives messages back
+//! A requeue or a closed channel [can count](crate::guide::queues#settling-a-delivery) against the
+//! delivery limit of a quorum queue. Allow for these cases when you choose that limit:
+//!
+//! | when | the client |
+//! |---|---|
+//! | A consumer ends, the broker cancels it, or you drop a call of `consume` or `get`. | requeues the unread messages |
+//! | You drop a [`TxDelivery`], or a delivery from [`Client::get`]. | requeues that message |
+//! | A worker stops while it holds a failed message, or a replay cannot move one. | requeues that message |
+//! | The prefetch limit changes, or the client ends a [stall](crate::guide::losses#a-slow-consumer-without-a-prefetch-limit). | replaces the consumer, which can requeue messages |
+//! | A single active consumer hands over its queue, or a consumer ends with unread messages that seem to come from a stream. | closes the channel |
+//! | A commit or rollback times out, a buffer overflows with `Overflow::CloseChannel`, or `recover` is called on a channel that reads a stream. | closes the channel |
+//! | The main connection is lost. | closes the [other connections](crate::guide::running#connections) too. A message can count as failed once for each channel that reads its queue |
+//! | The broker stops answering, violates the protocol or exceeds your `Limits`, or a token expires. | closes the channel or the connection |
 //!
 //! # Ways to publish
 //! | with | `Ok` means | several messages |
@@ -165,6 +180,12 @@ impl Client {
     /// Connects to a broker. `options` is an `amqp://` URI, [`ConnectOptions`](crate::ConnectOptions) or
     /// [`ClientOptions`].
     ///
+    /// One string can [name several nodes](crate::guide::clusters#addresses-and-load-balancers). A
+    /// host without a port gets the default port, and the URIs of a list may differ only in host
+    /// and port. The client tries the hosts in random order, but the IP addresses of one host in
+    /// the resolver's order. Each address gets an equal share of what is left of the
+    /// [connect deadline](crate::ConnectOptions::connect_deadline).
+    ///
     /// # Errors
     /// Returns the error of the last attempt. The client stops trying at the [time limit](ClientOptions::first_connect)
     /// for the first connection, or at a [mistake in the setup](crate::guide::running#when-connecting-fails).
@@ -243,8 +264,12 @@ impl Client {
     /// [finds the part gone](crate::guide::running#partial-failures).
     ///
     /// A part of the topology is not restored if it was never declared successfully, if [`delete`](Self::delete) has
-    /// deleted it, or if it is an auto-delete queue whose last subscription was dropped. Nor is a queue that
-    /// [has expired](crate::guide::running#queues-that-expire).
+    /// deleted it, or if it is an auto-delete queue whose last subscription was dropped.
+    ///
+    /// A queue with [`expires`](crate::QueueDeclare::expires) is no longer restored once the client
+    /// has not used it for that long. A subscription, a [`get`](Self::get) or a declaration counts
+    /// as a use, but a publish does not. If your program only publishes to such a queue, declare it
+    /// again before the time is over.
     ///
     /// Many parts are declared at once. Calls of `declare` and `delete` that name the same part take effect in the
     /// order in which they began.
@@ -259,6 +284,12 @@ impl Client {
     /// If this call makes a deleted exchange or queue anew, the client also restores its earlier
     /// bindings. One that fails does not fail the call: health reports it, and the client keeps
     /// trying.
+    ///
+    /// # In a cluster
+    /// If a node crashes while it creates a quorum queue, that queue may never confirm a message.
+    /// On RabbitMQ 4.0, a partition has the same effect. If it is a worker's retry queue, it can
+    /// hold up the retries of other workers too. A restart does not help. If the queue has never
+    /// taken a message, delete it, and the client declares it again.
     ///
     /// # Errors
     /// Fails if the client is closed or does not connect in time. Also fails if some parts cannot be declared, in which
@@ -299,11 +330,31 @@ impl Client {
 
     /// Returns a publisher, which waits for confirms and retries failed publishes. This call is cheap. All publishers
     /// of a client share their channels, unless their deadlines or limits differ.
+    ///
+    /// # In a cluster
+    /// The guide has the [usual problems](crate::guide::clusters#what-the-client-cannot-fix). These
+    /// are rarer, and health may not show them:
+    ///
+    /// - After a reconnect, a queue without a leader also delays the messages that its exchange
+    ///   routes to other queues. Use separate exchanges to avoid that.
+    /// - A stream can stop confirming after a partition. A publisher resumes after one
+    ///   [deadline](Publisher::deadline). Keep that deadline near its default, or RabbitMQ may
+    ///   close the connection. [`FireAndForget`] loses its messages in this case.
     pub fn publisher(&self) -> Publisher {
         self.publisher.clone()
     }
 
     /// Consumes from a queue, now and after each reconnect.
+    ///
+    /// # In a cluster
+    /// The guide has the [usual problems](crate::guide::clusters#what-the-client-cannot-fix). These
+    /// are rarer, and health may not show them:
+    ///
+    /// - When a node is lost, a quorum queue can keep the unacked messages of that node's consumers
+    ///   instead of redelivering them. On RabbitMQ 4.3, lower the broker's
+    ///   `consumer_disconnected_timeout`. On 4.0, move the queue's leader.
+    /// - On RabbitMQ 4.0, the consumer of a quorum queue can stay silent after a node was frozen.
+    ///   Monitor how far it lags behind, and subscribe again if it is stuck.
     ///
     /// # Errors
     /// Fails if the client is closed or does not connect in time, or if the broker refuses the consumer, for example

@@ -165,10 +165,13 @@ impl ClientOptions {
     ///
     /// If the second connection is lost, the broker may have restarted without the main one
     /// noticing, and may lack your bindings. Publishers therefore use a new second connection only
-    /// after the main one has answered. That answer waits behind the deliveries that are on their
-    /// way, so [on a slow link it can take long](crate::guide::running#connections). If a consumer has
-    /// filled twice its budget, that answer cannot be read, and they go on after a second unless
-    /// the main connection is reset. The question is left out if no channel is open or free.
+    /// after the main one has answered a request. That answer waits behind the prefetched
+    /// deliveries: at 10 Mbit/s, 20 MiB of them delay it by 17 seconds. A publish fails if the wait
+    /// exceeds its deadline. To avoid the wait, give your publishers a client of their own.
+    ///
+    /// If a consumer has filled twice its budget, the answer cannot be read. Publishers then go on
+    /// after a second, unless the main connection is reset. The client leaves out the request if no
+    /// channel is open or free.
     pub fn separate_connections(mut self) -> Self {
         self.separate_connections = true;
         self
@@ -222,6 +225,8 @@ impl ClientOptions {
     /// The check can fail a commit although the queue is not full:
     ///
     /// - A commit that alone exceeds the limit always fails.
+    /// - If the failing commits are the only ones that take messages out of the queue, it never
+    ///   gets shorter. Such a queue needs a higher limit.
     /// - The broker tells only the number of messages, so for a limit in bytes the client estimates
     ///   their size from its own.
     /// - A quorum queue that has gone over its limit drops messages until it is down to 80%, and
@@ -234,8 +239,11 @@ impl ClientOptions {
     /// - Behind a plugin's exchange, or one that is not in the topology, a message counts for every
     ///   bound queue.
     ///
-    /// Besides the cases in the guide, the check can miss a full queue if:
+    /// The check can miss a full queue, so that a message is lost, if:
     ///
+    /// - another publisher fills it just after the check
+    /// - a policy sets its limit, so the client does not know the limit
+    /// - it is a quorum queue that is busy or has no leader, and therefore reports a length of 0
     /// - its binding is not in the topology, or only in a passive one
     /// - its overflow is `reject-publish-dlx`
     /// - its messages are larger than estimated

@@ -103,8 +103,8 @@ impl Server {
     }
 
     /// Answers requests until `stop` completes. Then stops taking requests, and returns when the running handlers have
-    /// finished. `stop` is first polled after the queue is declared, or
-    /// [during an outage](crate::guide::running#a-stop-during-the-start).
+    /// finished. `stop` is first polled after the queue is declared, or during an outage, by the
+    /// same rules as in [`Worker::run`](crate::client::Worker::run).
     ///
     /// # Errors
     /// The start gets no connection in time, an option is invalid, the queue is missing and cannot be declared, it cannot be

@@ -110,7 +110,11 @@ const DEFAULT_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// through `NAME` every 30 seconds. The handler is not called again, except by workers up to
 /// release aaaa0196. The worker holds the message instead if it may not declare that queue, or if
 /// `NAME` is a stream or has a length limit without `reject-publish`. It also holds it while the
-/// queue's node is frozen, until the cluster notices that.
+/// queue's node is frozen, until the cluster notices that. Set an alert on `NAME.retry.0`, and let
+/// it empty before you replay the parked messages.
+///
+/// While a retry queue is unavailable, or a quorum `NAME.parked` has no majority, the worker holds
+/// the failed message, which occupies a handler. A stop returns the message to `NAME`.
 ///
 /// # Other brokers
 /// Up to 1,024 messages, or 64 MiB, can wait in the worker for their retries. Each further one
@@ -235,11 +239,28 @@ impl Worker {
 
     /// Handles messages until `stop` completes. The worker then takes no more messages, and this method returns once
     /// the running handlers have finished and the consumer has ended. The
-    /// [guide](crate::guide::consuming#how-a-consumer-ends) says when other consumers take over. `stop` is first polled
-    /// after the worker's queues are declared, or [during an outage](crate::guide::running#a-stop-during-the-start).
+    /// [guide](crate::guide::consuming#how-a-consumer-ends) says when other consumers take over.
     ///
     /// `Ok` does not prove that the last acks have arrived. If the connection was lost, or the
     /// broker did not answer within the close deadline, those messages can be delivered again.
+    ///
+    /// # A stop during the start
+    /// `stop` is first polled after the worker's queues are declared, so it can use them. Install a
+    /// signal handler [before you call `run`](crate::guide::running#a-stop-during-the-start).
+    ///
+    /// There is one exception. While the client has no connection and its last attempt to connect
+    /// has failed, `run` polls `stop`. If `stop` then completes, `run` returns `Ok` without having
+    /// declared the queues.
+    ///
+    /// If `stop` is already complete at its first poll, `run` still waits for a connection, and by
+    /// default fails after 30 seconds. That also applies to a signal that comes before the first
+    /// attempt has failed, which takes 10 seconds if the broker is silent. To bound that wait,
+    /// [stop waiting for `run`](crate::guide::running#stopping-within-30-seconds).
+    ///
+    /// If `stop` does work of its own, that work begins during the outage. A call in it can reach
+    /// its deadline, and a message that it publishes can arrive before the queues exist. To avoid
+    /// that, [wait for the connection](crate::guide::running#when-connecting-fails) before you call
+    /// `run`.
     ///
     /// # Errors
     /// Fails if the start gets no connection in time, if an option is invalid, if the queue is missing, server-named or
