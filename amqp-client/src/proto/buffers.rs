@@ -1,5 +1,8 @@
 //! The buffers that a connection reuses for large deliveries, and when it frees them.
 //!
+//! A large body is copied into such a buffer, unless it is one frame that fills most of the read
+//! buffer. That body shares the memory of the read buffer instead.
+//!
 //! A consumer of large messages needs this when they arrive in quick succession. With fresh pages,
 //! a delivery of 64 KiB then takes two thirds more CPU time.
 

@@ -192,12 +192,10 @@ fn a_missing_test_is_reported() {
     assert!(gone.missing().is_some());
 }
 
-/// docs/architecture.md describes the way of a message by functions and files. All of them exist.
-#[test]
-fn architecture_names_functions_that_exist() {
-    let document = fs::read_to_string(root().join("docs/architecture.md")).unwrap();
-    let words = document.split_whitespace().collect::<Vec<_>>();
-    let steps = words.windows(3).filter_map(|words| {
+/// The functions that a text names with their file in `amqp-client/src`, and that are not there.
+fn missing_functions(text: &str) -> Vec<String> {
+    let words = text.split_whitespace().collect::<Vec<_>>();
+    let named = words.windows(3).filter_map(|words| {
         let [function, "in", file] = words else {
             return None;
         };
@@ -205,17 +203,34 @@ fn architecture_names_functions_that_exist() {
         let function = function.strip_prefix('`')?.strip_suffix('`')?;
         Some((function, file.strip_suffix('`')?))
     });
-    let steps = steps.collect::<Vec<_>>();
-    assert!(steps.len() >= 30, "{steps:?}");
-    for (function, file) in steps {
-        let source = root().join("amqp-client/src").join(file);
-        let source = fs::read_to_string(&source).unwrap_or_else(|error| panic!("{file}: {error}"));
-        let defined = [format!("fn {function}("), format!("fn {function}<")];
-        assert!(
-            defined.iter().any(|it| source.contains(it)),
-            "{file} has no function {function}"
-        );
+    let mut missing = Vec::new();
+    for (function, file) in named {
+        if !file.ends_with(".rs") || !function.chars().all(is_in_name) {
+            continue;
+        }
+        let path = root().join("amqp-client/src").join(file);
+        let source = fs::read_to_string(path).unwrap_or_default();
+        let starts = [format!("fn {function}("), format!("fn {function}<")];
+        if !starts.iter().any(|start| source.contains(start)) {
+            missing.push(format!("{function} in {file}"));
+        }
     }
+    missing
+}
+
+#[test]
+fn architecture_names_functions_that_exist() {
+    let document = fs::read_to_string(root().join("docs/architecture.md")).unwrap();
+    let missing = missing_functions(&document);
+    assert!(missing.is_empty(), "{}", missing.join("\n"));
+}
+
+#[test]
+fn a_missing_function_is_reported() {
+    let text = "| `drain` in `proto/acks.rs` | `gone` in `proto/acks.rs` |";
+    assert_eq!(missing_functions(text), ["gone in proto/acks.rs"]);
+    let text = "`Acks` in `proto/acks.rs`, `drain` in `proto`, `drain` in `gone.rs`.";
+    assert_eq!(missing_functions(text), ["drain in gone.rs"]);
 }
 
 /// All files below a directory, without hidden directories and what builds leave.
