@@ -2,6 +2,9 @@
 //!
 //! A body can hold any bytes, even frames, so one frame that looks right proves little. A chain of them proves more:
 //! true frames follow each other to the end, while a chain within a body breaks where the body's own frame ends.
+//!
+//! A body that contains frames can therefore be mistaken for frames only at the very edge of a gap
+//! or of the capture, or in a frame above 1 MiB.
 
 use amqp_codec::frame::{BODY, FRAME_END, FRAME_MIN_SIZE, HEADER, METHOD};
 use amqp_codec::{Limits, MethodId, ProtocolHeader, RawFrame};

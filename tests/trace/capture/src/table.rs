@@ -16,7 +16,8 @@ use crate::{Kind, Sink};
 const OPEN_MAX: usize = 16_384;
 /// So many closed connections are remembered, to recognise their repeated segments.
 const CLOSED_MAX: usize = 1024;
-/// Beyond so many bytes in all connections, the one that holds most stops waiting.
+/// Beyond so many bytes in all connections, the one that holds most stops waiting, and skips its
+/// unfinished frames.
 const MEMORY_MAX: usize = 32 << 20;
 
 /// The addresses of a connection, the lower one first.

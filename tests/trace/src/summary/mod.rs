@@ -20,7 +20,8 @@ use connection::Connection;
 use finding::Moment;
 use report::Report;
 
-/// Beyond so many entries in all observers, the one with most gets a gap.
+/// Beyond so many entries in all observers, the one with most gets a gap. So many publishes or
+/// channels take about 200 to 250 MiB, and deliveries whose names all have 255 bytes about 750 MiB.
 const ENTRIES_MAX: usize = 500_000;
 
 /// Turns the events of all connections into the lines of a summary.
