@@ -3,7 +3,7 @@
 /// How much a heavy check asks of the broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Size {
-    /// Within the footprint that docs/testing-a-broker.md states.
+    /// Within the footprint that docs/running-the-broker-tools.md states.
     Small,
     /// Enough to raise an alarm on a small node, or to use up its channels.
     Full,

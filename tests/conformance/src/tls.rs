@@ -165,6 +165,8 @@ fn certificate_hint(error: &CertificateError) -> &'static str {
 }
 
 /// ring has no signatures for these, so the handshake does not offer any, even with `verify_none`.
+/// With that parameter, RabbitMQ 4.0 and 4.3 finish a handshake only with P-521 in TLS 1.2, and
+/// with Ed448 in TLS 1.3.
 const UNSUPPORTED_KEYS: &str = "; keys of P-521, Ed448 and RSA-PSS are not supported, unlike those \
      of RSA, P-256, P-384 and Ed25519";
 

@@ -1,4 +1,8 @@
 //! After a run with failures, looks for the limits of a policy on the queues that those checks use.
+//!
+//! Only a failure of a check with messages counts, and only if no profile knows it. After a failed
+//! `large-backlog`, the queue is tried with a whole backlog. The report names a limit below the
+//! name of the broker, and again at its end.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};

@@ -2,6 +2,12 @@
 //!
 //! A sequence that used everything would use nothing often enough. So each has a theme, leaves out
 //! some verbs, and favours one.
+//!
+//! Arguments, bindings, headers and numeric properties draw on one pool, which has each field type
+//! and its extremes. In one sequence of five, the clients have roles: one only declares, one only
+//! publishes, one only gets and one only consumes. Twice in each sequence, a consumer, a delivery
+//! or a queue ends, and another method follows. Seventy-two sequences go through all odd names and
+//! all such pairs, and 160 through each argument's own edge values.
 
 mod dice;
 mod edges;

@@ -22,7 +22,7 @@ struct Bug {
     fits: fn(&Evidence<'_>) -> bool,
 }
 
-/// docs/comparing-brokers.md has the shortest sequence of each.
+/// docs/broker-bugs.md has the shortest sequence of each.
 const BUGS: [Bug; 12] = [
     Bug {
         text: "a consumer is served with the priority of a cancelled one with its tag",

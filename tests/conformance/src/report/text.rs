@@ -71,7 +71,7 @@ impl Cause<'_> {
 
 /// What the broker does not survive comes first, then wrong behaviour, then features that are not
 /// built, each by its [`Harm`]. Of equal harm, what keeps other checks from running comes first,
-/// then what fails the run, then the most frequent.
+/// then an internal error, then what fails the run, then the most frequent.
 fn by_cause<'a>(results: impl Iterator<Item = &'a CheckResult>) -> Vec<Cause<'a>> {
     let (blocked, mut own): (Vec<_>, Vec<_>) = results.partition(|it| it.needs().is_some());
     own.sort_by_cached_key(|it| it.harm());

@@ -3,7 +3,18 @@
 //!
 //! If a case fails at a basic method, such as queue.bind, the basic check of that method is the
 //! *suspect*, and the case waits for its result. If the suspect fails in the same way, it is the
-//! *culprit*, and the result of the case only refers to it.
+//! *culprit*, and the result of the case only refers to it. Missing confirms, and a message count
+//! that is always 0, are blamed in the same way. If the result of the culprit does not fail the
+//! run, the cases that need it have that result too, and are never stale deviations.
+//!
+//! Other faults have no culprit. They fail every check that sees them, and make its known deviation
+//! stale:
+//!
+//! - messages that are lost, changed, reordered or wrongly marked as redelivered;
+//! - a wrong field in an answer, such as a reply code, the count in queue.purge-ok, or a message
+//!   count that is one too high;
+//! - a missing answer to a method that is not basic, such as queue.purge or basic.recover;
+//! - a basic method that fails only at times, or only for one type of queue.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,6 +2,11 @@
 //!
 //! Each of these has a rule of its own, so that its fault is not the check's. A run learns from the first fault: it
 //! does not wait again for what is not answered, and does not repeat what the broker does not survive.
+//!
+//! An answer that is known not to come gets a twentieth of the usual time. If the broker does not
+//! survive a close, such connections stay open until the run ends. The check
+//! `connection.close/with-a-consumer-on-an-exclusive-queue` runs last and alone, so a broker that
+//! hangs there needs no restart.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -9,7 +9,7 @@ use amqp_tests::wrong::{Fault, Out, Passing, fault, serve};
 
 use crate::program::program;
 
-const MANUAL: &str = include_str!("../../../../docs/testing-a-broker.md");
+const MANUAL: &str = include_str!("../../../../docs/running-the-broker-tools.md");
 const COLUMNS: [&str; 5] = ["connections", "channels", "consumers", "queues", "bytes"];
 const MIB: usize = 1 << 20;
 /// A connection that publishes more than this must be the only publisher.
