@@ -16,7 +16,7 @@ pub struct Missed(pub u64);
 
 /// A stream of the messages that the broker returned on a channel and that no [`Confirm`](super::Confirm) reports. No
 /// `Confirm` reports a return if the channel is not in confirm mode, or if the `Confirm` was dropped or has timed out.
-/// The stream ends when the channel closes.
+/// The stream ends when the channel closes. To call `next`, import `futures_util::StreamExt`.
 ///
 /// [`Limits::returned_messages`](crate::Limits::returned_messages) and
 /// [`Limits::returned_bytes`](crate::Limits::returned_bytes) limit the unread messages. If a limit is exceeded, the

@@ -8,7 +8,7 @@
 //! So the task ends the row itself, by spending its cooperative budget. tokio then puts the loop
 //! into the thread's queue, and counts anew. The task does so at most in every second turn, so that
 //! on a busy runtime the loop is queued no more often than tokio would queue it. No write is put
-//! off, and only the CPU time depends on tokio working in this way.
+//! off. If tokio comes to work in another way, that changes only how fast the loop runs.
 //!
 //! A spawned loop with bodies of a few KiB needs this: it saves a fifth of its CPU time.
 
