@@ -141,7 +141,8 @@ pub enum StreamOffset {
     Last,
     /// Starts at the next message that is published. This is the broker's default.
     Next,
-    /// Starts at this offset, counted from 0. The offset must not exceed `i64::MAX`.
+    /// Starts at this offset, counted from 0, or from 1 on LavinMQ. The offset must
+    /// not exceed `i64::MAX`.
     Offset(u64),
     /// Starts at the first message published after this time, or slightly earlier, because RabbitMQ reads whole chunks
     /// of a stream. The time is rounded down to whole seconds. A time before 1970 (UTC) is invalid.

@@ -1,4 +1,4 @@
-//! The work of the README's program, with amqprs. Its callback only logs the confirm.
+//! The work of `client.rs`, with amqprs. Its callback only logs the confirm.
 
 use std::{env, error::Error, time::Duration};
 

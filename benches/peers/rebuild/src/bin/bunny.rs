@@ -1,4 +1,4 @@
-//! The work of the README's program, with bunny-rs.
+//! The work of `client.rs`, with bunny-rs.
 
 use std::{env, error::Error, time::Duration};
 

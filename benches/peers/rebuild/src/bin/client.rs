@@ -1,4 +1,4 @@
-//! The README's program, for a broker at `AMQP_URL`.
+//! Publishes a message and handles it in a worker, on the broker at `AMQP_URL`.
 
 use std::{env, error::Error, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! The work of the README's program, with CloudAMQP's client.
+//! The work of `client.rs`, with CloudAMQP's client.
 
 use std::{env, error::Error, time::Duration};
 

@@ -1,4 +1,4 @@
-//! The work of the README's program, with our `Connection`.
+//! The work of `client.rs`, with our `Connection`.
 
 use std::{env, error::Error, time::Duration};
 

@@ -1,4 +1,4 @@
-//! The work of the README's program, with lapin.
+//! The work of `client.rs`, with lapin.
 
 use std::{env, error::Error, time::Duration};
 
