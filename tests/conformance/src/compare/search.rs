@@ -69,7 +69,7 @@ struct Examination {
     /// The time for reductions. Beyond it, one difference of each group is still confirmed.
     budget: Budget,
     /// Set when a repetition could not run after that time, since each further one might wait too.
-    /// That is one which meets an unexpected silence, or needs more than 30 seconds.
+    /// A repetition cannot run if it meets an unexpected silence, or needs more than `OVERTIME`.
     is_abandoned: Cell<bool>,
     /// A permit for each job. The groups get them in their order, the most harmful first. If all
     /// were reduced at once, none would finish.
