@@ -104,7 +104,7 @@ impl Consume {
     ///
     /// **On LavinMQ, the consumers of one `Channel` share the limit that was set last.** A second
     /// consumer with a limit of 0 can silently stall the first. Give each consumer its own channel,
-    /// as `Client` does. See the [page on brokers](crate::guide::brokers).
+    /// as `Client` does. See the [guide](crate::guide::brokers#other-differences-of-lavinmq).
     pub fn prefetch(mut self, deliveries: u16) -> Self {
         self.prefetch = deliveries;
         self

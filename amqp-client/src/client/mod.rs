@@ -332,8 +332,8 @@ impl Client {
     /// of a client share their channels, unless their deadlines or limits differ.
     ///
     /// # In a cluster
-    /// The guide has the [usual problems](crate::guide::clusters#what-the-client-cannot-fix). These
-    /// are rarer, and health may not show them:
+    /// The guide has the [main problems](crate::guide::clusters#what-the-client-cannot-fix). These
+    /// can also occur, and health may not show them:
     ///
     /// - After a reconnect, a queue without a leader also delays the messages that its exchange
     ///   routes to other queues. Use separate exchanges to avoid that.
@@ -347,8 +347,8 @@ impl Client {
     /// Consumes from a queue, now and after each reconnect.
     ///
     /// # In a cluster
-    /// The guide has the [usual problems](crate::guide::clusters#what-the-client-cannot-fix). These
-    /// are rarer, and health may not show them:
+    /// The guide has the [main problems](crate::guide::clusters#what-the-client-cannot-fix). These
+    /// can also occur, and health may not show them:
     ///
     /// - When a node is lost, a quorum queue can keep the unacked messages of that node's consumers
     ///   instead of redelivering them. On RabbitMQ 4.3, lower the broker's
