@@ -1,4 +1,4 @@
-//! The loads with `Client`, and the loop on a `ConfirmChannel`, written as the README shows.
+//! The loads with `Client`, and the loop on a `ConfirmChannel`.
 
 use std::sync::Arc;
 
