@@ -1,5 +1,9 @@
 //! Joins the acks of a channel that wait for the same write. One frame with `multiple` costs a broker much less than a
 //! frame for each delivery.
+//!
+//! The broker can hold a delivery as unsettled that the client does not track, such as a message
+//! from a stream that the client has discarded and cannot requeue. `multiple` would ack that
+//! delivery too, so such a channel sends each ack separately. See `proto/unsettled.rs`.
 
 use amqp_codec::basic;
 
