@@ -33,7 +33,9 @@ pub(super) fn shape(
             continue;
         }
 
-        // If the exporter refuses a double, the file has it from a template, and means an integer.
+        // A consumer timeout or a delivery limit can be a double, such as 1.8e6, or a string. The
+        // copy keeps that type if the exporter accepts it. If the exporter refuses a double, the
+        // file has it from a template, and means an integer.
         let copied = Argument::named(&key).and_then(|argument| {
             let value = match exporter.checks_type_of(&key) {
                 true => argument.copy(&value),

@@ -80,7 +80,8 @@ impl Sides {
     }
 
     /// The rules of the old side, and of the new one. We do not know those of another product, so
-    /// such a broker gets the rules of the other side, and no difference is made up.
+    /// such a broker gets the rules of the other side, and no difference is made up. If neither
+    /// broker is RabbitMQ, both get the rules of 4.0.
     pub(super) fn rules(&self) -> [Series; 2] {
         let known = self.old.series.or(self.new.series).unwrap_or(Series::V4_0);
         [self.old, self.new].map(|side| side.series.unwrap_or(known))

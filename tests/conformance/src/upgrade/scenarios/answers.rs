@@ -47,6 +47,8 @@ pub(super) const CONSUMER_TIMEOUT: Topic = Topic {
     }],
 };
 
+/// RabbitMQ 4.3 requires a right on the exchange for this. The change shows only between two real
+/// brokers (`--with`), and only if the user has no right on `amq.direct`.
 pub(super) const PASSIVE_DECLARE: Topic = Topic {
     class: Class::Answer,
     name: "passive-declare",
