@@ -1,7 +1,7 @@
 //! The worker: several messages at once, retries, parking, and a graceful stop.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use amqp_client::client::{Client, Delivery};
@@ -506,4 +506,44 @@ async fn a_copy_of_a_delivery_leaves_out_only_what_its_own_worker_has_added() {
     assert!(client.replay_parked("work").await.unwrap() > 0);
     let (copy, _) = copies_in_handler(&client, "work", 1).await;
     assert_eq!(header_names(&copy), own);
+}
+
+/// Each retry raises the prefetch limit while it waits in the worker, and then lowers it again.
+#[tokio::test]
+async fn retries_on_lavinmq_share_their_changes_of_the_prefetch() {
+    const MESSAGES: usize = 200;
+    let lavinmq = amqp_broker::Broker::builder().version(amqp_broker::Version::LavinMq);
+    let broker = lavinmq.start().await.unwrap();
+    let work = broker.queue("work");
+    work.declare();
+    for _ in 0..MESSAGES {
+        work.put("tea");
+    }
+
+    let proxy = amqp_tests::Proxy::start(broker.address()).await;
+    proxy.round_trip(Duration::from_millis(5));
+    let limits = Arc::new(Mutex::new(Vec::new()));
+    let sent = limits.clone();
+    proxy.close_if(move |method| {
+        if let amqp_client::codec::Method::BasicQos(qos) = method {
+            sent.lock().unwrap().push(qos.prefetch_count);
+        }
+        None
+    });
+
+    let client = Client::connect(proxy.uri("%2f")).await.unwrap();
+    let worker = client.worker("work").concurrency(20).prefetch(40);
+    let worker = worker.retries(1, Duration::from_millis(20));
+    let fails_once = async |delivery: Arc<Delivery>| match delivery.attempt() {
+        1 => Err("once"),
+        _ => Ok(()),
+    };
+    let all_acked = until("the acks", || work.ready() + work.unacked() == 0);
+    worker.run(fails_once, all_acked).await.unwrap();
+
+    let limits = limits.lock().unwrap();
+    assert!(limits.iter().any(|limit| *limit > 40), "{limits:?}");
+    assert_eq!(limits.last(), Some(&40));
+    // Without sharing, each message would take two.
+    assert!(limits.len() < MESSAGES / 2, "{limits:?}");
 }

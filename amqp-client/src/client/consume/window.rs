@@ -27,12 +27,20 @@ pub(super) struct Window {
     is_awaited: bool,
 }
 
+/// The prefetch limit of a consumer, after all calls of [`Window::add_extra`] so far.
+pub(super) struct RunningLimit {
+    pub(super) deliveries: u16,
+    pub(super) last_change: u64,
+}
+
 #[derive(Debug, Default)]
 struct Tally {
     standing: Standing,
     prefetch: u16,
     /// What a worker has added to `prefetch` for the retries that wait.
     extra: u16,
+    /// How often `extra` has changed.
+    changes: u64,
     held: u64,
     abandoned: u64,
     too_large: u64,
@@ -57,11 +65,20 @@ enum Standing {
 }
 
 impl Window {
-    /// Changes the limit of a running consumer, and returns it.
-    pub(super) fn add_extra(&mut self, key: ConsumerKey, deliveries: i16) -> u16 {
+    /// Changes the limit of a running consumer. Returns the number of this change, counted from 1.
+    pub(super) fn add_extra(&mut self, key: ConsumerKey, deliveries: i16) -> u64 {
         let tally: &mut Tally = &mut self.consumers[key.0];
         tally.extra = tally.extra.saturating_add_signed(deliveries);
-        tally.prefetch.saturating_add(tally.extra)
+        tally.changes += 1;
+        tally.changes
+    }
+
+    pub(super) fn running_limit(&self, key: ConsumerKey) -> RunningLimit {
+        let tally = &self.consumers[key.0];
+        RunningLimit {
+            deliveries: tally.prefetch.saturating_add(tally.extra),
+            last_change: tally.changes,
+        }
     }
 
     /// Notes that the application waits for a delivery. Returns whether that now calls for another

@@ -34,8 +34,9 @@ pub(in crate::client::consume) struct Source {
     pub(in crate::client::consume) is_near_limit: bool,
     /// Is used only if the queue may be a stream.
     pub(in crate::client::consume) track: Track,
-    /// Keeps the changes of the running consumer's prefetch limit in order.
-    changing_prefetch: tokio::sync::Mutex<()>,
+    /// The number of the last change of the prefetch limit that the broker has answered. The lock
+    /// allows one basic.qos at a time, and so keeps them in order.
+    answered_change: tokio::sync::Mutex<u64>,
 }
 
 impl Source {
@@ -50,7 +51,7 @@ impl Source {
             inlet,
             feed: feed.clone(),
             track,
-            changing_prefetch: tokio::sync::Mutex::default(),
+            answered_change: tokio::sync::Mutex::default(),
         })
     }
 
@@ -90,14 +91,21 @@ impl Source {
         self.consumer.as_ref().is_some_and(Consumer::is_revoked)
     }
 
-    /// Changes the prefetch limit of the running consumer.
+    /// Changes the prefetch limit of the running consumer, and waits for the broker's answer. One
+    /// basic.qos carries all the changes that were made while the previous one was under way.
     pub(in crate::client::consume) async fn add_prefetch(&self, deliveries: i16) {
-        let _turn = self.changing_prefetch.lock().await;
-        let limit: u16 = self
+        let change = self
             .feed
             .change(|life| life.window.add_extra(self.key, deliveries));
+        let mut answered = self.answered_change.lock().await;
+        if *answered >= change {
+            return;
+        }
+
+        let limit = self.ask(Window::running_limit);
         // If the channel has ended, so has its limit.
-        let _ = self.channel.change_prefetch(limit).await;
+        let _ = self.channel.change_prefetch(limit.deliveries).await;
+        *answered = limit.last_change;
     }
 }
 
