@@ -31,14 +31,21 @@ pub(crate) fn edition_of<'a>(checks: impl Iterator<Item = &'a str>) -> u32 {
     checks.map(|check| labels(check).since).max().unwrap_or(1)
 }
 
-/// Whether a profile of this edition cannot know the check as it is now. `lists` tells the
-/// deviations of the profile.
-pub(crate) fn is_newer(check: &str, edition: u32, lists: impl Fn(&str) -> bool) -> bool {
+/// Whether a profile of this edition cannot know the check as it is now. `instead` tells what the
+/// profile expects of a check that it lists.
+pub(crate) fn is_newer<'a>(
+    check: &str,
+    edition: u32,
+    instead: impl Fn(&str) -> Option<&'a [String]>,
+) -> bool {
     let Labels { since, changes, .. } = labels(check);
+    let lists = |check: &str| instead(check).is_some();
+    let expects = |found: &&str| instead(check).is_some_and(|all| all.iter().any(|it| it == found));
     let changed: bool = changes
         .iter()
         .filter(|change| change.edition > edition)
-        .any(|change| lists(check) || change.like.is_some_and(&lists));
+        .filter(|change| change.corrects.is_empty() || change.corrects.iter().any(expects))
+        .any(|change| lists(check) || change.like.is_some_and(lists));
     changed || (since > edition && !lists(check))
 }
 
@@ -63,12 +70,12 @@ mod tests {
             }
             counts.to_vec()
         };
-        let of_brokers = [523, 144, 1, 0, 3, 0, 12, 36, 10];
+        let of_brokers = [523, 144, 1, 0, 3, 0, 12, 36, 10, 0];
         assert_eq!(added(checks::all()), of_brokers, "{hint}");
         // No profile of a client is older than the first 123 checks, so they count as the oldest.
         assert_eq!(
             added(client::all()),
-            [123, 0, 0, 10, 1, 0, 0, 0, 0],
+            [123, 0, 0, 10, 1, 0, 0, 0, 0, 0],
             "{hint}"
         );
     }
@@ -110,7 +117,11 @@ mod tests {
     #[test]
     fn a_changed_check_is_newer_only_where_the_profile_shows_a_reason() {
         const CHANGED: &str = "basic.return/acked-after-it";
-        let newer = |edition, listed: &str| is_newer(CHANGED, edition, |check| check == listed);
+        let newer = |edition, listed: &str| {
+            is_newer(CHANGED, edition, |check| {
+                (check == listed).then_some(&[][..])
+            })
+        };
         assert!(newer(2, CHANGED) && newer(1, "basic.return/says-why-and-where-to"));
         assert!(!newer(3, CHANGED) && !newer(1, "basic.return/empty-body"));
     }

@@ -4,7 +4,7 @@
 //! A check that is added, or that may judge the same broker differently, needs a new edition.
 
 /// The edition of this program.
-pub(crate) const LATEST: u32 = 9;
+pub(crate) const LATEST: u32 = 10;
 /// The last edition whose profiles and results do not name it.
 pub(crate) const LAST_UNNAMED: u32 = 2;
 /// The first edition that tries an extension which the broker does not announce.
@@ -19,12 +19,15 @@ pub(crate) struct Change {
     /// An older check that needs what the changed ones need now. A broker that deviates from it may
     /// no longer pass them.
     pub(crate) like: Option<&'static str>,
+    /// If not empty, only a deviation that lists one of these findings is out of date.
+    pub(crate) corrects: &'static [&'static str],
 }
 
 const fn change(edition: u32) -> Change {
     Change {
         edition,
         like: None,
+        corrects: &[],
     }
 }
 
@@ -32,8 +35,8 @@ const fn change(edition: u32) -> Change {
 pub(crate) const PLAINER_QUEUES: Change = change(2);
 /// The check does not publish to a missing queue through the default exchange.
 pub(crate) const AVOIDS_DEFAULT_EXCHANGE: Change = Change {
-    edition: 3,
     like: Some("basic.return/says-why-and-where-to"),
+    ..change(3)
 };
 /// The client may wait for the server's close-ok before it sends its own.
 pub(crate) const ALLOWS_LATE_CLOSE_OK: Change = change(4);
@@ -49,13 +52,13 @@ pub(crate) const AWAITS_ALL_MESSAGES: Change = change(6);
 pub(crate) const AVOIDS_EMPTY_BODY: Change = change(6);
 /// The check also publishes an empty body to a direct exchange.
 pub(crate) const EMPTY_BODY_TO_DIRECT: Change = Change {
-    edition: 6,
     like: Some("routing.direct/empty-key"),
+    ..change(6)
 };
 /// The check also publishes an empty body to a fanout exchange.
 pub(crate) const EMPTY_BODY_TO_FANOUT: Change = Change {
-    edition: 6,
     like: Some("routing.fanout/ignores-keys"),
+    ..change(6)
 };
 /// The check does not send the user's password outside a well-formed login.
 pub(crate) const KEEPS_PASSWORD: Change = change(7);
@@ -63,3 +66,8 @@ pub(crate) const KEEPS_PASSWORD: Change = change(7);
 pub(crate) const FITS_SHARED_BROKERS: Change = change(7);
 /// The check sends no `expiration`, or counts its reading as milliseconds as RabbitMQ's extension.
 pub(crate) const LEAVES_EXPIRATION_OPEN: Change = change(9);
+/// The check lets each consumer of a stream get its own copy of a message.
+pub(crate) const COPIES_IN_STREAMS: Change = Change {
+    corrects: &["a message twice", "more messages than there were"],
+    ..change(10)
+};

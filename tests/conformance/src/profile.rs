@@ -200,7 +200,8 @@ impl Profile {
 
     /// Whether the profile was written before the check was as it is now.
     pub(crate) fn predates(&self, check: &str) -> bool {
-        catalog::is_newer(check, self.edition(), |it| self.deviation(it).is_some())
+        let instead = |check: &str| Some(self.deviation(check)?.instead.as_slice());
+        catalog::is_newer(check, self.edition(), instead)
     }
 
     /// Whether the profile was written when the check gave up at a capability that is not announced.

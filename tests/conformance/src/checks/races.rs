@@ -248,6 +248,7 @@ impl Round {
 
     async fn consume(&self, owner: &mut Connection, prefetch: u16) -> Outcome {
         limit_prefetch(owner, prefetch).await?;
+        self.stock.add_consumer();
         owner.consume(1, &self.queue, "last", false).await
     }
 
@@ -373,6 +374,7 @@ impl Round {
             // The observer judges what comes before consume-ok.
             Work::Consume if self.stock.is_strict => {
                 let consume = shorthand::consume(queue.clone(), ShortStr::from_static("racing"));
+                self.stock.add_consumer();
                 worker.send(1, consume).await?;
                 let answer = [MethodId::BASIC_CONSUME_OK];
                 self.expect_answer(worker, &answer).await?;

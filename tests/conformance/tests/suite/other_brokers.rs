@@ -130,6 +130,28 @@ async fn a_relative_expiration_is_an_extension() {
     assert_eq!(known.exits(0).others(), [(ALONE, Verdict::Deviation)]);
 }
 
+/// LavinMQ starts a consumer without an offset at the first message.
+#[tokio::test]
+async fn each_consumer_of_a_stream_may_get_a_message_once() {
+    const RACES: &str = "queue.stream/races";
+    let replays = || {
+        misreads(|consume: &mut basic::Consume<'static>| {
+            consume.arguments = table! { "x-stream-offset" => "first" };
+        })
+    };
+    let checks = format!("--filter {RACES}");
+
+    let right = broker([replays()]).await;
+    let released = format!("edition = 9\n{}", unmarked(&[(RACES, "a message twice")]));
+    let found = run(&right.url, Some(&released), &checks).await;
+    assert_eq!(found.exits(0).others(), []);
+
+    let doubling = broker([replays(), duplicates(MethodId::BASIC_DELIVER)]).await;
+    let crashes = format!("edition = 9\n{}", unmarked(&[(RACES, "connection.close 541")]));
+    let found = run(&doubling.url, Some(&crashes), &checks).await;
+    found.exits(1).says("found a message twice,");
+}
+
 #[tokio::test]
 async fn extensions_are_tried_without_an_announcement() {
     let broker = broker([postpones(MethodId::BASIC_RETURN), announces(Table::EMPTY)]).await;
@@ -463,7 +485,7 @@ async fn newer_checks_fail_a_run_only_on_request() {
 
     // The way that the report names: the new profile has the old reasons and the latest edition.
     let adopted = &found.profile;
-    assert!(adopted.contains("\nedition = 9\n"), "{adopted}");
+    assert!(adopted.contains("\nedition = 10\n"), "{adopted}");
     assert!(adopted.contains("mine") && !adopted.contains("newer"));
     let again = run(&broker.url, Some(adopted), &asked).await;
     assert!(!again.exits(0).out.contains("checks are newer"));

@@ -83,6 +83,7 @@ static CASES: LazyLock<Vec<Case>> = LazyLock::new(|| {
             change: entry.changed.map(|edition| Change {
                 edition,
                 like: None,
+                corrects: &[],
             }),
             entry,
         })

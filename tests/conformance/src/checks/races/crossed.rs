@@ -6,7 +6,7 @@ use super::Work::{self, Bind, Commit, Consume, Get, Publish, Purge, Settle};
 use super::stock::POSSIBLE;
 use super::{BURST, End, Outcome, Round, limit_prefetch};
 use crate::harm::Harm;
-use crate::{Check, Context, check, ensure};
+use crate::{Check, Context, check, edition, ensure};
 
 const BACKLOG: u64 = 4 * BURST;
 const PREFETCH: u16 = 3;
@@ -35,20 +35,25 @@ const STATES: [State; 7] = [
 ];
 
 pub(in crate::checks) fn checks() -> Vec<Check> {
-    let race = |name, kind| {
+    let race = |name, kind, changes| {
         check(name)
             .rabbitmq("Queues", "races end in possible results")
             .sends("`queue.race` with each backlog and reader")
             .expects("404 once gone; no extra message or binding")
             .since(9)
+            .changed(changes)
             .harm(Harm::Messages)
             .deadline(120)
             .run(async move |cx| play_all(cx, kind).await)
     };
     vec![
-        race("queue.classic/races", "classic"),
-        race("queue.quorum/races", "quorum"),
-        race("queue.stream/races", "stream"),
+        race("queue.classic/races", "classic", &[]),
+        race("queue.quorum/races", "quorum", &[]),
+        race(
+            "queue.stream/races",
+            "stream",
+            &[edition::COPIES_IN_STREAMS],
+        ),
     ]
 }
 
@@ -79,6 +84,7 @@ async fn play(cx: &Context, kind: &str, work: Work, state: State, number: u64) -
     let (backlog, reader, end) = state;
     let mut round = Round::new(cx, end);
     round.stock.is_strict = true;
+    round.stock.is_stream = kind == "stream";
     round.stock.returning = u32::from(if end == End::Delete { 0 } else { PREFETCH });
     round.arguments.insert("x-queue-type", kind)?;
     if kind == "classic" && number % 2 == 1 {
