@@ -60,6 +60,7 @@ fn of_type(method: &Method<'_>, kind: &str) -> bool {
 }
 
 pub(crate) const CLOSE: &str = "connection.close/answered";
+pub(crate) const GET: &str = "basic.get/empty";
 pub(crate) const CANCEL: &str = "basic.cancel/answered";
 pub(crate) const DELETE_QUEUE: &str = "queue.delete/removes-with-its-messages";
 pub(crate) const DELETE_EXCHANGE: &str = "exchange.delete/removes";
@@ -83,7 +84,7 @@ pub(crate) static BASICS: [Basic; 26] = [
     exchange("exchange.declare/type-topic", |it| of_type(it, "topic")),
     exchange("exchange.declare/type-headers", |it| of_type(it, "headers")),
     basic("queue.bind/answered", Id::QUEUE_BIND, Id::QUEUE_BIND_OK),
-    basic("basic.get/empty", Id::BASIC_GET, Id::BASIC_GET_OK),
+    basic(GET, Id::BASIC_GET, Id::BASIC_GET_OK),
     basic("basic.consume/answered", Id::BASIC_CONSUME, Id::BASIC_CONSUME_OK),
     basic("basic.consume/ok-before-the-first-delivery", Id::BASIC_CONSUME, Id::BASIC_DELIVER),
     queue(COUNT, |_| false),

@@ -1,7 +1,7 @@
 //! Finds the labels of a built-in check by its name, which is all that profiles and stored results
 //! have of it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use crate::check::Check;
@@ -24,6 +24,12 @@ fn all() -> impl Iterator<Item = Check> {
 /// A check that is not built in has the default labels.
 pub(crate) fn labels(check: &str) -> Labels {
     LABELS.get(check).copied().unwrap_or_default()
+}
+
+pub(crate) fn is_check_of_brokers(check: &str) -> bool {
+    static NAMES: LazyLock<BTreeSet<&str>> =
+        LazyLock::new(|| checks::all().iter().map(|check| check.name).collect());
+    NAMES.contains(check)
 }
 
 /// The first edition that has all of these checks.

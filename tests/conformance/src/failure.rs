@@ -20,6 +20,8 @@ pub const REFUSED: &str = "connection refused";
 pub const NOT_CLEANED_UP: &str = "not cleaned up";
 /// What is [found](Failure::found) when an alarm keeps a check from going on.
 pub(crate) const ALARM: &str = "the broker has an alarm";
+/// How the [detail](Failure::detail) begins if the check has accounted for all its messages.
+pub(crate) const NO_HARM: &str = "no message was harmed: ";
 /// What is expected where the broker did not survive.
 pub(crate) const GOES_ON: &str = "a broker that goes on";
 
@@ -113,6 +115,14 @@ impl Failure {
         Self {
             kind: FailureKind::NotStrict,
             ..self
+        }
+    }
+
+    /// For a failure that looks like a lost message, if the check has seen that it is none.
+    pub(crate) fn harmless_if(self, is_harmless: bool, reason: &str) -> Self {
+        match is_harmless {
+            true => self.detail(format_args!("{NO_HARM}{reason}")),
+            false => self,
         }
     }
 

@@ -77,7 +77,7 @@ impl Invariant {
                     Spec("basic.deliver"),
                     "a delivery names a consumer of its channel",
                 )
-                .harm(Harm::Messages),
+                .harm(Harm::Valid),
             Self::Content => check("observer/content")
                 .must(
                     Text("4.2.6 Content Framing"),

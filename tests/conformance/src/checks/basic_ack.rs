@@ -2,7 +2,7 @@
 
 use amqp_codec::{MethodFields, ReplyCode, ShortStr, basic};
 
-use super::steps::{self, comes_back, shared};
+use super::steps::{self, OTHER_ORDER, comes_back, holds, shared};
 use crate::check::Source::Spec;
 use crate::harm::Harm;
 use crate::{
@@ -383,7 +383,10 @@ fn nacks() -> Vec<Check> {
                 client.send(1, nack(tags[1], true, true)).await?;
                 for expected in ["1", "2"] {
                     let (_, redelivered, body) = got(&mut client, &queue).await?;
-                    ensure_eq("body", &body, &expected)?;
+                    if let Err(failure) = ensure_eq("body", &body, &expected) {
+                        let is_swapped = body == "2" && holds(&mut client, &queue, 1).await;
+                        return Err(failure.harmless_if(is_swapped, OTHER_ORDER));
+                    }
                     ensure_eq("redelivered", &redelivered, &true)?;
                 }
                 ensure_eq("messages left", &client.drain(1, &queue, 0).await?.len(), &0)
@@ -433,8 +436,10 @@ fn left() -> Vec<Check> {
                 client.consume(2, &queue, "next", true).await?;
                 let first = client.expect_kept_delivery(2).await?;
                 let second = client.expect_kept_delivery(2).await?;
+                let is_swapped = first.body == "2" && second.body == "1";
                 for (delivery, expected) in [(first, "1"), (second, "2")] {
-                    ensure_eq("body", &&delivery.body[..], &expected.as_bytes())?;
+                    ensure_eq("body", &&delivery.body[..], &expected.as_bytes())
+                        .map_err(|failure| failure.harmless_if(is_swapped, OTHER_ORDER))?;
                     ensure_eq("redelivered", &delivery.method.redelivered, &true)?;
                 }
                 Ok(())
@@ -481,6 +486,9 @@ async fn recovered(
         if event.typed::<basic::RecoverOk>().is_some() {
             answered = true;
             continue;
+        }
+        if bodies.len() >= expected.len() && event.typed::<basic::Deliver>().is_none() {
+            verify::method::<basic::RecoverOk>(&event, 1)?;
         }
         let deliver: basic::Deliver = verify::method(&event, 1)?;
         let delivery = client.content_of(1, deliver).await?;

@@ -3,7 +3,7 @@
 use amqp_codec::basic::{self, Properties};
 use amqp_codec::{ReplyCode, ShortStr, channel, confirm, content, frame, queue, table, tx};
 
-use super::steps::dead_end;
+use super::steps::{dead_end, holds};
 use crate::connection::Confirm;
 use crate::harm::Harm;
 use crate::{
@@ -349,7 +349,14 @@ fn settling() -> Vec<Check> {
                 let confirms = client.expect_confirms_after(1, 1, 5).await?;
                 let confirms: Vec<Confirm> = confirms.into_values().collect();
                 let expected = [Confirm::Nack, Confirm::Ack, Confirm::Nack, Confirm::Ack];
-                ensure_eq("confirms of 2 to 5", &confirms, &expected)
+                let Err(failure) = ensure_eq("confirms of 2 to 5", &confirms, &expected) else {
+                    return Ok(());
+                };
+                // A queue may ignore its limit, or go a little over it.
+                let acks = |at: [usize; 2]| at.iter().filter(|at| confirms[**at] == Confirm::Ack).count();
+                let is_true = holds(&mut client, &full, 1 + acks([0, 2])).await
+                    && holds(&mut client, &other, acks([1, 3])).await;
+                Err(failure.harmless_if(is_true, "each queue has the messages that were acked"))
             }),
         check("confirm/queue-deleted-meanwhile")
             .rabbitmq(CONFIRMS, "every publish is confirmed, also when its queue is deleted")

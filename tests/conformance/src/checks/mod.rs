@@ -53,7 +53,8 @@
 //!   `client.uses(extension::NACK)?`, and a message that no queue takes goes to `steps::dead_end`.
 //! - **A new check** of this crate says what is at stake, `.harm(Harm::Messages)`, and names a new
 //!   edition, `.since(N)`, so that it fails no run with an older profile. Raise `LATEST` in
-//!   `edition.rs` for it. A script has the keys `harm` and `since`.
+//!   `edition.rs` for it. A script has the keys `harm` and `since`. A report says that messages
+//!   are at risk only if `report/evidence.rs` knows what was found, so list a new finding there.
 //! - **A change** that may give the same broker another result needs a new edition too. Describe it
 //!   in `edition.rs`, and name it in each check that it affects: `.changed(&[edition::NAME])`.
 //! - **A message that every broker has to keep** is awaited with `expect_kept_delivery`,

@@ -2,7 +2,7 @@
 
 use amqp_codec::{MethodFields, ReplyCode, ShortStr, basic, exchange, queue, short, table};
 
-use super::steps::{ANY_REFUSAL, lacks_rights, unless_none_is_transient};
+use super::steps::{ANY_REFUSAL, OTHER_ORDER, all_come, lacks_rights, unless_none_is_transient};
 use crate::check::Source::{Spec, Text};
 use crate::harm::Harm;
 use crate::verify::Codes;
@@ -366,10 +366,13 @@ fn declare() -> Vec<Check> {
                     client.publish(1, "", &name, body).await?;
                 }
                 client.consume(1, &name, "only", true).await?;
-                for body in &sent {
+                for (number, body) in sent.iter().enumerate() {
                     let delivery = client.expect_delivery(1).await?;
-                    let next = delivery.body == body.as_bytes();
-                    ensure(next, "the messages in their order", "another message")?;
+                    if delivery.body != body.as_bytes() {
+                        let failure = Failure::new("the messages in their order", "another message");
+                        let is_complete = all_come(&mut client, &delivery.body, &sent[number..]).await;
+                        return Err(failure.harmless_if(is_complete, OTHER_ORDER));
+                    }
                 }
                 Ok(())
             }),

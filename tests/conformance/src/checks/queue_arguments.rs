@@ -5,9 +5,9 @@ use std::time::Duration;
 use amqp_codec::basic::{self, Properties};
 use amqp_codec::{ReplyCode, ShortStr, Table, Value, queue, short, table};
 
-use super::steps::{defaults_to_quorum, unless_none_is_transient};
+use super::steps::{defaults_to_quorum, holds, unless_none_is_transient};
 use crate::connection::Confirm;
-use crate::event::Content;
+use crate::event::{Content, SILENCE};
 use crate::harm::Harm;
 use crate::{Check, Connection, Context, Failure, check, edition, ensure_eq, shorthand};
 
@@ -258,7 +258,13 @@ fn dead_letters() -> Vec<Check> {
                 for body in ["first", "second"] {
                     dying.client.publish(1, "", &queue, body).await?;
                 }
-                let letter = dead_letter(&mut dying).await?;
+                let letter = match dead_letter(&mut dying).await {
+                    Err(failure) if failure.found == SILENCE => {
+                        let ignores_limit = holds(&mut dying.client, &queue, 2).await;
+                        return Err(failure.harmless_if(ignores_limit, "the queue ignores its limit"));
+                    }
+                    letter => letter?,
+                };
                 ensure_eq("body", &&letter.body[..], &&b"first"[..])?;
                 ensure_eq("reason", &first_death(&letter)?.get_str("reason"), &Some("maxlen"))?;
                 ensure_eq("bodies", &dying.client.drain(1, &queue, 1).await?, &["second"])

@@ -1,10 +1,12 @@
 //! Steps that several groups share: the handshake one by one, for checks that leave the path in the middle of it, and
 //! what comes back when a channel is closed.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use amqp_codec::{ReplyCode, ShortStr, basic, connection, queue, table};
 
+use crate::basics::GET;
 use crate::event::END;
 use crate::failure::FailureKind;
 use crate::verdict::IN_PART;
@@ -163,6 +165,30 @@ pub(super) async fn delivered(
         let delivery = client.content_of(channel, deliver).await?;
         bodies.push(String::from_utf8_lossy(&delivery.body).into_owned());
     }
+}
+
+/// Why a failure is harmless if all messages have come.
+pub(super) const OTHER_ORDER: &str = "they came in another order";
+
+/// Whether `first` and the next deliveries on channel 1 are these bodies, in any order.
+pub(super) async fn all_come(client: &mut Connection, first: &[u8], bodies: &[String]) -> bool {
+    let mut missing: BTreeSet<_> = bodies.iter().map(String::as_bytes).collect();
+    let mut was_missing = missing.remove(first);
+    while was_missing && !missing.is_empty() {
+        let delivery = client.expect_delivery(1).await;
+        was_missing = delivery.is_ok_and(|delivery| missing.remove(&delivery.body[..]));
+    }
+    was_missing
+}
+
+/// Empties a queue after a check has failed, and returns whether it had so many messages. A broker
+/// that fails at basic.get is not asked, because the check would then count as not run.
+pub(super) async fn holds(client: &mut Connection, queue: &ShortStr<'_>, messages: usize) -> bool {
+    if client.usage().defect(GET).is_some() {
+        return false;
+    }
+    let bodies = client.drain(1, queue, messages).await;
+    bodies.is_ok_and(|bodies| bodies.len() == messages)
 }
 
 /// A connection with channel 1 open, and a queue with these messages.

@@ -2,6 +2,7 @@
 
 mod breaches;
 mod document;
+mod evidence;
 mod html;
 mod junit;
 mod profile;
@@ -180,21 +181,26 @@ impl CheckResult {
         self.instead.is_none() && self.reason.as_ref().is_some_and(|it| it.starts_with(NEWER))
     }
 
-    /// What is at stake in this result. A broker that refuses something loses no message by that.
+    /// What is at stake in this result. Messages are at risk only if the check has found that.
     pub(crate) fn harm(&self) -> Harm {
-        let refused = |found: &str| {
-            // A script has a result for each step.
-            let result = found.rsplit(" -> ").next().unwrap_or(found);
-            ["channel.close ", "connection.close ", NOT_ANNOUNCED]
-                .iter()
-                .any(|it| result.starts_with(it))
-        };
-        let harmless = matches!(self.verdict, Verdict::Unimplemented | Verdict::NotRun)
-            || self.found.as_deref().is_none_or(refused);
         match catalog::labels(&self.check).harm() {
-            Harm::Messages if harmless => Harm::Valid,
+            Harm::Messages if !self.has_harmed_a_message() => Harm::Valid,
             harm => harm,
         }
+    }
+
+    fn has_harmed_a_message(&self) -> bool {
+        let (Some(expected), Some(found)) = (&self.expected, &self.found) else {
+            return false;
+        };
+        let is_untried = matches!(self.verdict, Verdict::Unimplemented | Verdict::NotRun);
+        if is_untried || found == NOT_ANNOUNCED || evidence::is_refusal(found) {
+            return false;
+        }
+
+        // The observer's rules and the checks of clients have words of their own.
+        let detail = self.detail.as_deref().unwrap_or_default();
+        !catalog::is_check_of_brokers(&self.check) || evidence::shows_harm(expected, found, detail)
     }
 
     /// The broker may simply not have the feature. With a capability, the run has found that out.

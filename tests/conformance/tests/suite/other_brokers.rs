@@ -10,7 +10,7 @@ use amqp_codec::{
 use amqp_conformance::Verdict;
 use amqp_conformance::report::{CheckResult, Report};
 use amqp_tests::wrong::{
-    Action, Fault, Passing, Unit, answers, client, duplicates, fault, ignores, method_frame,
+    Action, Fault, Passing, Unit, answers, client, drops, duplicates, fault, ignores, method_frame,
     misreads, postpones, replaces, rewrites, serve, typed,
 };
 use tokio::process::Command;
@@ -147,7 +147,10 @@ async fn each_consumer_of_a_stream_may_get_a_message_once() {
     assert_eq!(found.exits(0).others(), []);
 
     let doubling = broker([replays(), duplicates(MethodId::BASIC_DELIVER)]).await;
-    let crashes = format!("edition = 9\n{}", unmarked(&[(RACES, "connection.close 541")]));
+    let crashes = format!(
+        "edition = 9\n{}",
+        unmarked(&[(RACES, "connection.close 541")])
+    );
     let found = run(&doubling.url, Some(&crashes), &checks).await;
     found.exits(1).says("found a message twice,");
 }
@@ -305,15 +308,75 @@ async fn wrong_behaviour_ranks_above_a_feature_that_is_not_built() {
     let found = run(
         &broker.url,
         None,
-        "--filter confirm/nack-* basic.get/counts-*",
+        "--verbose --filter confirm/nack-* basic.get/counts-*",
     )
     .await;
     let screen = [
         "failed: basic.get/counts-what-is-left",
         // It needs a length limit, which the capability for confirms does not promise.
-        "extension: confirm/nack-concerns-its-own-message; messages are at risk",
+        "extension: confirm/nack-concerns-its-own-message",
     ];
     assert_eq!(found.screen(), screen, "{}", found.out);
+}
+
+#[tokio::test]
+async fn messages_are_at_risk_only_if_a_check_has_found_that() {
+    const RECOVER: &str = "basic.recover/requeues-and-delivers-again";
+    const NACK: &str = "confirm/nack-concerns-its-own-message";
+    const END: &str = "tx/connection-end-discards";
+    const DROPPED: &str = "queue.arguments/dead-letter-of-the-dropped";
+    const ORDERED: &str = "queue/messages-in-order";
+    let declares = |change: fn(&mut queue::Declare<'static>)| misreads(change);
+    let ignores = |argument: &'static str| {
+        misreads(move |it: &mut queue::Declare<'static>| _ = it.arguments.remove(argument))
+    };
+    let omits_flag = rewrites(|it: &mut basic::Deliver<'static>| it.redelivered = false);
+    let loses_all = client(|channel, recover: basic::Recover, out| {
+        let ack = basic::Ack {
+            multiple: true,
+            ..Default::default()
+        };
+        out.tell_server(&method_frame(channel, &ack));
+        out.tell_server(&method_frame(channel, &recover));
+    });
+    let commits_early = answers(|_: tx::Select| tx::SelectOk {});
+    let rows = [
+        (RECOVER, omits_flag, false),
+        (RECOVER, drops(MethodId::BASIC_RECOVER_OK), false),
+        (RECOVER, loses_all, true),
+        (NACK, ignores("x-max-length"), false),
+        (NACK, ignores("x-overflow"), true),
+        (END, declares(|it| it.exclusive = false), false),
+        (END, commits_early, true),
+        (DROPPED, ignores("x-max-length"), false),
+        (DROPPED, ignores("x-dead-letter-routing-key"), true),
+        (ORDERED, postpones(MethodId::BASIC_DELIVER), false),
+        (ORDERED, duplicates(MethodId::BASIC_DELIVER), true),
+    ];
+
+    let runs = rows.map(async |(check, fault, is_at_risk)| {
+        let broker = broker([fault]).await;
+        let found = run(&broker.url, None, &format!("--verbose --filter {check}")).await;
+        let screen = found.screen();
+        let title = screen.iter().find(|title| title.contains(check));
+        let is_marked = title.map(|title| title.contains("messages are at risk"));
+        assert_eq!(is_marked, Some(is_at_risk), "{}", found.out);
+    });
+    futures_util::future::join_all(runs).await;
+}
+
+#[tokio::test]
+async fn the_filter_for_confirms_in_the_manual_finds_an_ack_before_its_return() {
+    let manual = include_str!("../../../../docs/testing-a-broker.md");
+    let mut examples = manual.split('`');
+    let example = examples.find(|code| code.starts_with("--filter 'confirm"));
+    let arguments = example.expect("an example").replace('\'', "");
+
+    let robustmq = Broker::builder().version(amqp_broker::Version::RobustMq);
+    let broker = robustmq.start().await.expect("a free port");
+    let found = run(&broker.url(), None, &arguments).await;
+    let is_shown = found.screen().iter().any(|title| title.contains(ORDER));
+    assert!(is_shown, "{}", found.out);
 }
 
 #[tokio::test]
