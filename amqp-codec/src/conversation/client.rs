@@ -48,6 +48,8 @@ pub(super) struct Client {
     /// What deletes the queues and exchanges that would outlive the connection.
     pub(super) leftovers: Vec<Method<'static>>,
     features: Vec<Feature>,
+    /// Whether an extension among the features is used even if the broker does not announce it.
+    pub(super) ignores_capabilities: bool,
     /// The choices for all later steps, and those for the present one.
     script: Choices,
     choices: Choices,
@@ -117,6 +119,7 @@ impl Client {
             has_queues: true,
             leftovers: Vec::new(),
             features: features.into(),
+            ignores_capabilities: false,
             choices: script.step(),
             script,
             id: choices
@@ -288,8 +291,8 @@ impl Client {
     }
 
     fn has(&self, feature: Feature) -> bool {
-        self.features.contains(&feature)
-            && feature.capability().is_none_or(|name| self.may_use(name))
+        let is_announced = || feature.capability().is_none_or(|name| self.may_use(name));
+        self.features.contains(&feature) && (self.ignores_capabilities || is_announced())
     }
 
     /// Whether to use a feature this time, which is one in `count`.

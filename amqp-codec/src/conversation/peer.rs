@@ -118,6 +118,13 @@ impl Peer {
         self
     }
 
+    pub(super) fn ignore_capabilities(mut self) -> Self {
+        if let Side::Client(client) = &mut self.side {
+            client.ignores_capabilities = true;
+        }
+        self
+    }
+
     /// Tells a client that the broker is a stub, which drops messages or makes them up. The client
     /// then judges only its frames, and waits for no confirm, return or delivery.
     #[must_use]

@@ -85,6 +85,13 @@ impl Workload {
         Self(self.0.name_prefix(prefix))
     }
 
+    /// Uses each of the chosen features even if the broker does not announce its
+    /// [capability](Feature::capability). Some brokers have confirms, but announce nothing.
+    #[must_use]
+    pub fn ignore_capabilities(self) -> Self {
+        Self(self.0.ignore_capabilities())
+    }
+
     /// See [`Peer::violation`]. A workload with a violation keeps to one connection, and asks for
     /// no restart. It does not commit a violation that needs a feature which it lacks.
     #[must_use]

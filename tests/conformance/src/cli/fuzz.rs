@@ -61,7 +61,8 @@ pub(super) struct FuzzArguments {
     #[arg(long)]
     keep_going: bool,
     /// Fails if the broker lacks one of these features. Other features that it lacks are left out.
-    /// A feature that is not probed counts as present.
+    /// An extension that is named here is tried even if the broker does not announce it. A feature
+    /// that is not probed counts as present.
     #[arg(long, value_name = "FEATURE,...", value_delimiter = ',', value_parser = features::feature)]
     require: Vec<Feature>,
     #[arg(help = format!("Leaves out these features: {}", features::names(Feature::ALL, ", ")))]
@@ -178,6 +179,9 @@ impl FuzzArguments {
 
     fn case(&self, seed: u64, features: &[Feature]) -> Case {
         let mut case = Case::new(seed, features);
+        // The probes have left out each extension that is neither announced nor required.
+        let is_extension = |feature: &Feature| feature.capability().is_some();
+        case.ignores_capabilities = self.require.iter().any(is_extension);
         // A violation may need any feature.
         if !seed.is_multiple_of(2) && self.violations.is_none() {
             case.thin_out();

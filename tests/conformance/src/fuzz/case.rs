@@ -19,11 +19,16 @@ const NEVER_THINNED_OUT: [Feature; 4] = [
 /// This bit is set if the feature is left out, because older cases have the feature and no bit.
 const INVERTED: u64 = 1 << Feature::Expiration as u64;
 
+/// The bit of [`Case::ignores_capabilities`]. It leaves room for more features.
+const IGNORES_CAPABILITIES: u64 = 1 << 47;
+
 /// Its text is `FEATURES:CHOICES` in hexadecimal digits, with a bit for each of [`Feature::ALL`].
 /// The choices alone stand for [`Feature::BASIC`] and [`Feature::Expiration`].
 #[derive(Debug, Clone)]
 pub(crate) struct Case {
     pub(crate) features: Vec<Feature>,
+    /// Whether an extension among the features is used even if the broker does not announce it.
+    pub(crate) ignores_capabilities: bool,
     pub(crate) choices: Vec<u8>,
 }
 
@@ -31,6 +36,7 @@ impl Case {
     pub(crate) fn new(seed: u64, features: &[Feature]) -> Self {
         Self {
             features: features.to_vec(),
+            ignores_capabilities: false,
             choices: conversation::seed(seed),
         }
     }
@@ -63,16 +69,18 @@ impl FromStr for Case {
         let Some((mask, choices)) = text.split_once(':') else {
             return Ok(Self {
                 features: [Feature::BASIC, &[Feature::Expiration]].concat(),
+                ignores_capabilities: false,
                 choices: hex::decode(text)?,
             });
         };
         let mask = u64::from_str_radix(mask, 16)? ^ INVERTED;
-        if mask >> Feature::ALL.len() != 0 {
+        if (mask & !IGNORES_CAPABILITIES) >> Feature::ALL.len() != 0 {
             return Err("it needs a feature that this version does not know".into());
         }
         let features = bits().filter_map(|(feature, bit)| (mask & bit != 0).then_some(feature));
         Ok(Self {
             features: features.collect(),
+            ignores_capabilities: mask & IGNORES_CAPABILITIES != 0,
             choices: hex::decode(choices)?,
         })
     }
@@ -81,7 +89,10 @@ impl FromStr for Case {
 impl fmt::Display for Case {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let chosen = bits().filter(|(feature, _)| self.features.contains(feature));
-        let mask: u64 = chosen.map(|(_, bit)| bit).sum();
+        let mut mask: u64 = chosen.map(|(_, bit)| bit).sum();
+        if self.ignores_capabilities {
+            mask |= IGNORES_CAPABILITIES;
+        }
         write!(f, "{:x}:{}", mask ^ INVERTED, hex::encode(&self.choices))
     }
 }

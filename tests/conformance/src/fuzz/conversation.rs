@@ -37,11 +37,14 @@ pub(super) async fn play(
     broker: &Broker<'_>,
     patience: Duration,
 ) -> Result<Played, Outage> {
-    let workload: Workload = Workload::with_only(&script.case.choices, &script.case.features)
+    let mut workload = Workload::with_only(&script.case.choices, &script.case.features)
         .login(&broker.target.user, &broker.target.password)
         .virtual_host(&broker.target.vhost.to_string_lossy())
         .name_prefix(&broker.new_prefix())
         .violation(script.violation);
+    if script.case.ignores_capabilities {
+        workload = workload.ignore_capabilities();
+    }
     let mut conversation = Conversation {
         workload,
         sockets: Sockets::new(Arc::clone(&broker.target.alarm)),

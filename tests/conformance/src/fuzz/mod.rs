@@ -85,8 +85,8 @@ impl<'a> Fuzzer<'a> {
         let began = Instant::now();
         let script = |choices: &[u8]| Script {
             case: Case {
-                features: finding.script.case.features.clone(),
                 choices: choices.to_vec(),
+                ..finding.script.case.clone()
             },
             ..finding.script
         };

@@ -2,13 +2,15 @@
 
 use amqp_codec::basic::Properties;
 use amqp_codec::conversation::Feature;
-use amqp_codec::{Frame, Method, MethodId, ReplyCode, ShortStr, basic, exchange, queue, short, tx};
+use amqp_codec::{
+    Frame, Method, MethodId, ReplyCode, ShortStr, basic, confirm, exchange, queue, short, tx,
+};
 
 use super::broker::Broker;
 use crate::connection::Connection;
 use crate::context::PREFIX;
 use crate::record::Leftover;
-use crate::{Event, Failure};
+use crate::{Event, Failure, shorthand};
 
 type Name = ShortStr<'static>;
 
@@ -53,7 +55,7 @@ pub(crate) async fn choose_prefix(broker: &mut Broker<'_>) {
     }
 }
 
-/// What shows that the broker lacks this feature, if it does.
+/// What shows that the broker lacks this feature, if it does. An extension has to be announced.
 pub(crate) async fn lack(broker: &Broker<'_>, feature: Feature) -> Option<Lack> {
     if let Some(capability) = feature.capability() {
         let ask = async |connection: &mut Connection| Ok(connection.require_capability(capability));
@@ -62,9 +64,18 @@ pub(crate) async fn lack(broker: &Broker<'_>, feature: Feature) -> Option<Lack> 
             .err()
             .map(|_| Lack::new(format!("the broker does not announce {capability}")));
     }
+    lack_in_use(broker, feature).await
+}
+
+/// As [`lack`], but an extension is tried too.
+pub(crate) async fn lack_in_use(broker: &Broker<'_>, feature: Feature) -> Option<Lack> {
     let name: Name = ShortStr::cut(&broker.new_prefix()).into_owned();
     if feature == Feature::Expiration {
         let attempt = async |connection: &mut Connection| try_expiration(connection, &name).await;
+        return broker.on_channel(attempt).await?;
+    }
+    if feature == Feature::Nack {
+        let attempt = async |connection: &mut Connection| try_nack(connection, &name).await;
         return broker.on_channel(attempt).await?;
     }
 
@@ -104,6 +115,22 @@ async fn try_expiration(
     let bodies = connection.drain(1, queue, 1).await?;
     let reason = "the broker drops a message with the expiration 600000 at once";
     Ok((bodies == [PLAIN]).then(|| Lack::new(reason)))
+}
+
+/// basic.nack has no answer, so a request follows it.
+async fn try_nack(connection: &mut Connection, queue: &Name) -> Result<Option<Lack>, Failure> {
+    connection.declare_queue(1, queue).await?;
+    connection.publish(1, "", queue, "probe").await?;
+    let get = shorthand::get(queue.clone());
+    let got = connection.expect_get_with(1, get).await?;
+
+    let nack = basic::Nack {
+        delivery_tag: got.method.delivery_tag,
+        ..Default::default()
+    };
+    connection.send(1, nack).await?;
+    let request = shorthand::passive(queue.clone()).into();
+    try_method(connection, &request, &Properties::EMPTY).await
 }
 
 /// Sends the methods until the broker refuses one, and deletes what they declare. A publish has
@@ -156,6 +183,21 @@ fn methods(feature: Feature, name: &Name) -> Option<Vec<Method<'static>>> {
         ]
     };
     Some(match feature {
+        Feature::Confirms => vec![confirm::Select::default().into()],
+        Feature::ExchangeBindings => {
+            let other = ShortStr::cut(&format!("{}.other", name.to_string_lossy())).into_owned();
+            let fanout = |exchange: &Name| {
+                method!(exchange::Declare {
+                    exchange: exchange,
+                    kind: short!("fanout")
+                })
+            };
+            let bind = method!(exchange::Bind {
+                source: name,
+                destination: other
+            });
+            vec![fanout(name), fanout(&other), bind]
+        }
         Feature::Transactions => vec![
             tx::Select {}.into(),
             tx::Commit {}.into(),

@@ -130,6 +130,50 @@ async fn a_failure_is_reduced_and_its_command_repeats_it() {
     );
 }
 
+/// RobustMQ has confirms, but announces nothing. This broker's confirms are wrong, so a run fails
+/// exactly if it uses them.
+#[tokio::test]
+async fn an_extension_that_is_not_announced_is_used_if_it_is_required() {
+    let broker = Broker::start().await.expect("a free port");
+    let silent = rewrites(|it: &mut connection::Start<'static>| it.server_properties = table! {});
+    let right = serve(broker.address(), silent).await;
+    let miscounts = rewrites(|ack: &mut basic::Ack| ack.delivery_tag += 1000);
+    let wrong = serve(right, miscounts).await;
+    let is_extension = |method: &Method<'_>| {
+        use Method::{BasicNack, ConfirmSelect, ExchangeBind};
+        matches!(method, BasicNack(_) | ConfirmSelect(_) | ExchangeBind(_))
+    };
+    let lacking = serve(right, refusing(is_extension)).await;
+    let run = async |address: SocketAddr, options: &str| {
+        let line = format!("fuzz amqp://{address} --timeout-factor 6 --jobs 1 {options}");
+        program(&line.split(' ').collect::<Vec<_>>()).await
+    };
+
+    let (status, text) = run(wrong, "--conversations 4").await;
+    let advice = "does not announce publisher_confirms; --require confirms tries it anyway\n";
+    assert!(status == 0 && text.contains(advice), "{text}");
+
+    let all = "--conversations 4 --require confirms,nack,exchange-bindings";
+    let (status, text) = run(right, all).await;
+    assert!(status == 0 && !text.contains("announce"), "{text}");
+    let (status, text) = run(lacking, all).await;
+    let complaint = "required, but left out: confirms, nack, exchange-bindings";
+    assert!(status == 1 && text.contains(complaint), "{text}");
+
+    // Each printed command repeats the failure.
+    for reduce_seconds in [0, 3] {
+        let options = format!("--require confirms --reduce-seconds {reduce_seconds}");
+        let (_, text) = run(wrong, &options).await;
+        let starts = ["--choices=", "--seed=", "--require="];
+        let words = text.split_whitespace();
+        let words = words.filter(|word| starts.iter().any(|start| word.starts_with(start)));
+        let repeat = words.collect::<Vec<_>>().join(" ");
+        let again = format!("{repeat} --conversations 20 --reduce-seconds 0");
+        let (status, text) = run(wrong, &again).await;
+        assert!(status == 1 && text.contains("never sent"), "{text}");
+    }
+}
+
 #[tokio::test]
 async fn a_wrong_answer_to_a_violation_fails_and_is_shown_as_text() {
     let wrong = rewrites(|close: &mut channel::Close<'static>| {

@@ -45,6 +45,19 @@ pub(super) fn unwanted(arguments: &FuzzArguments, feature: Feature) -> Option<St
     }
 }
 
+/// An extension that the broker does not announce is tried only if `--require` names it.
+async fn lack(arguments: &FuzzArguments, broker: &Broker<'_>, feature: Feature) -> Option<Lack> {
+    let lack = probe::lack(broker, feature).await?;
+    if feature.capability().is_none() {
+        return Some(lack);
+    }
+    if arguments.require.contains(&feature) {
+        return probe::lack_in_use(broker, feature).await;
+    }
+    let reason = format!("{}; --require {feature} tries it anyway", lack.reason);
+    Some(Lack::new(reason))
+}
+
 /// Each feature that the run leaves out, with the reason.
 pub(super) async fn left_out(
     arguments: &FuzzArguments,
@@ -52,7 +65,7 @@ pub(super) async fn left_out(
 ) -> Vec<(Feature, Lack)> {
     let ask = async |feature: Feature| match unwanted(arguments, feature) {
         Some(reason) => Some((feature, Lack::new(reason))),
-        None => Some((feature, probe::lack(broker, feature).await?)),
+        None => Some((feature, lack(arguments, broker, feature).await?)),
     };
     let answers = stream::iter(Feature::ALL.iter().copied())
         .map(ask)

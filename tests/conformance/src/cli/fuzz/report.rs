@@ -157,6 +157,10 @@ pub(super) fn repeat(arguments: &FuzzArguments, target: &Target, finding: &Findi
     words.push(format!("--generator={}", arguments.generator));
     if case.choices == conversation::seed(finding.seed) {
         words.push(format!("--seed={} --conversations=1", finding.seed));
+        if case.ignores_capabilities {
+            let required = features::names(&arguments.require, ",");
+            words.push(format!("--require={required}"));
+        }
         if !arguments.without.is_empty() {
             words.push(format!(
                 "--without={}",
