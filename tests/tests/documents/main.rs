@@ -4,6 +4,7 @@
 
 mod error_causes;
 mod markdown;
+mod readme;
 
 use std::collections::{BTreeSet, HashSet};
 use std::fs;
