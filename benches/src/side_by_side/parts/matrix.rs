@@ -129,7 +129,7 @@ fn page(part: Part, rounds: usize, rows: &[Row]) -> Vec<String> {
     let mut page: Vec<String> = vec![table::summary(rows), terms];
     if part != Part::Tls {
         page.push(
-            "The peers publish in a loop, and free a body once it is written. A loop on our \
+            "Most peers publish in a loop, and free a body once it is written. A loop on our \
              `ConfirmChannel` does the same with `without_message`. The times are CPU µs."
                 .into(),
         );
@@ -310,11 +310,15 @@ mod tests {
     }
 
     #[test]
-    fn each_cell_has_two_floors_and_each_floor_a_cell() {
+    fn each_cell_has_floors_and_each_floor_a_cell() {
         for part in Part::MAIN {
             let targets = Floors::read().unwrap().check(part, "", &[]);
             let guarded: Vec<_> = targets.into_iter().map(|target| target.work).collect();
-            let mut works: Vec<_> = cells(part).flat_map(|cell| vec![cell.name(); 2]).collect();
+            let floors = |cell: Cell| match part == Part::Targets && cell.program == AT_ONCE {
+                true => vec![cell.name(); 4],
+                false => vec![cell.name(); 2],
+            };
+            let mut works: Vec<_> = cells(part).flat_map(floors).collect();
             works.sort();
             assert_eq!(guarded, works);
         }
