@@ -98,9 +98,7 @@ impl Failure {
     /// A refusal of what a broker need not have counts as unimplemented, whichever code it has.
     #[must_use]
     pub fn refusal_is_unimplemented(self) -> Self {
-        match self.found.starts_with("connection.close ")
-            || self.found.starts_with("channel.close ")
-        {
+        match is_refusal(&self.found) {
             true => Self {
                 kind: FailureKind::Unimplemented,
                 ..self
@@ -153,6 +151,11 @@ impl From<TooLong> for Failure {
     fn from(error: TooLong) -> Self {
         Self::new("a short string", error)
     }
+}
+
+/// Whether what was [found](Failure::found) is the close of a channel or a connection.
+pub(crate) fn is_refusal(found: &str) -> bool {
+    found.starts_with("channel.close ") || found.starts_with("connection.close ")
 }
 
 /// Fails unless `condition` holds.

@@ -353,9 +353,11 @@ fn settling() -> Vec<Check> {
                     return Ok(());
                 };
                 // A queue may ignore its limit, or go a little over it.
-                let acks = |at: [usize; 2]| at.iter().filter(|at| confirms[**at] == Confirm::Ack).count();
-                let is_true = holds(&mut client, &full, 1 + acks([0, 2])).await
-                    && holds(&mut client, &other, acks([1, 3])).await;
+                let acked = |publish: usize| usize::from(confirms[publish - 2] == Confirm::Ack);
+                let in_full = 1 + acked(2) + acked(4);
+                let in_other = acked(3) + acked(5);
+                let is_true = holds(&mut client, &full, in_full).await
+                    && holds(&mut client, &other, in_other).await;
                 Err(failure.harmless_if(is_true, "each queue has the messages that were acked"))
             }),
         check("confirm/queue-deleted-meanwhile")

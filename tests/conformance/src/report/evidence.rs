@@ -5,7 +5,7 @@
 //! only the texts of its failure, so those decide. A finding that is not listed here shows no harm.
 
 use crate::event::SILENCE;
-use crate::failure::NO_HARM;
+use crate::failure::{NO_HARM, is_refusal};
 
 /// How `found` begins if a check has compared messages, their number or their answers.
 const HARMFUL: &[&str] = &[
@@ -85,7 +85,8 @@ fn script_shows_harm(expected: &str, found: &str) -> bool {
     for (expected, found) in steps(expected).zip(steps(found)) {
         match found.verb {
             "get" | "receive" | "drain" | "dead" => {
-                let (wanted, got) = (bodies(expected.result), bodies(found.result));
+                let wanted = bodies(expected.result);
+                let got = bodies(found.result);
                 if wanted != got {
                     return !is_other_choice(found.verb, &wanted, &got);
                 }
@@ -122,10 +123,6 @@ fn steps(text: &str) -> impl Iterator<Item = Step<'_>> {
         let verb = label.split(' ').nth(1)?;
         (!is_refusal(result)).then_some(Step { verb, result })
     })
-}
-
-pub(super) fn is_refusal(found: &str) -> bool {
-    found.starts_with("channel.close ") || found.starts_with("connection.close ")
 }
 
 /// The sorted bodies in a result such as `a redelivered, 0..499`, without flags and headers.

@@ -18,7 +18,7 @@ use crate::check::{Check, Level};
 use crate::ending::{Ended, Ending};
 use crate::event::END;
 use crate::extension::NOT_ANNOUNCED;
-use crate::failure::Failure;
+use crate::failure::{Failure, is_refusal};
 use crate::harm::Harm;
 use crate::incident::Incident;
 use crate::profile::Profile;
@@ -190,11 +190,14 @@ impl CheckResult {
     }
 
     fn has_harmed_a_message(&self) -> bool {
-        let (Some(expected), Some(found)) = (&self.expected, &self.found) else {
+        let Some(expected) = &self.expected else {
+            return false;
+        };
+        let Some(found) = &self.found else {
             return false;
         };
         let is_untried = matches!(self.verdict, Verdict::Unimplemented | Verdict::NotRun);
-        if is_untried || found == NOT_ANNOUNCED || evidence::is_refusal(found) {
+        if is_untried || found == NOT_ANNOUNCED || is_refusal(found) {
             return false;
         }
 
