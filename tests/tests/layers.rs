@@ -278,6 +278,15 @@ fn only_the_root_knows_whether_the_client_layer_is_built() {
     assert_eq!(files_with(&[r#"feature="client""#]), [""]);
 }
 
+/// A lock that bypasses `mutex` would never pause in the tests of threads.
+#[test]
+fn locks_come_from_one_module() {
+    assert_eq!(
+        files_with(&["parking_lot"]),
+        ["mutex", "mutex/pauses", "mutex/stopping"]
+    );
+}
+
 #[test]
 fn reply_texts_are_read_in_one_place() {
     assert_eq!(files_with(&["reply_text::"]), ["error/closed"]);

@@ -4,12 +4,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use amqp_codec::{ShortStr, TooLong};
-use parking_lot::Mutex;
 
 use super::delivery::{Delivery, OnDrop};
 use crate::driver::ChannelCore;
 use crate::error::UsageError;
 use crate::message::{Message, Publication};
+use crate::mutex::Mutex;
 use crate::names::owned;
 use crate::proto::{self, DeliveryTag, Settle};
 

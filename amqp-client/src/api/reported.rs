@@ -4,9 +4,8 @@ use std::panic::UnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use parking_lot::Mutex;
-
 use crate::counts::Counts;
+use crate::mutex::Mutex;
 
 /// Each `Counts` here is what the channel had counted at some time. A wait reports what came later.
 #[derive(Debug, Default)]

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::config::NEVER;
+use crate::mutex::Mutex;
 
 /// The lowest values of `first` and `longest`. Shorter delays would flood a broker that is down.
 const FLOOR: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(100));

@@ -7,10 +7,10 @@
 use std::sync::Arc;
 
 use amqp_codec::{MethodId, ShortStr, short};
-use parking_lot::Mutex;
 
 use crate::error::reason::{Denial, Reason, Subject};
 use crate::error::{Closed, Refiner};
+use crate::mutex::Mutex;
 
 /// No queue can have this name, and it leaves room for the end of a refusal.
 pub(super) const SHORT_QUEUE: ShortStr<'static> = short!("amq.none");

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::consume::feeds::Feeds;
@@ -17,6 +16,7 @@ use super::publish::warnings::Warnings;
 use super::session::connections::{Connections, Handle};
 use super::topology::writer::Writer;
 use super::worker::obstacles::Obstacles;
+use crate::mutex::Mutex;
 
 /// Does not keep the client open, because the recovery task holds it.
 pub(super) struct Parts {

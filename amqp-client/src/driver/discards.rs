@@ -2,9 +2,8 @@
 
 use std::sync::{Arc, OnceLock};
 
-use parking_lot::{Mutex, MutexGuard};
-
 use crate::error::UsageError;
+use crate::mutex::{Mutex, MutexGuard};
 
 /// The first failure since the last report that may have cost such frames.
 type FirstLoss = Arc<OnceLock<UsageError>>;

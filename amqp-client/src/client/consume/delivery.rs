@@ -13,7 +13,6 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use amqp_codec::ShortStr;
 use bytes::Bytes;
-use parking_lot::Mutex;
 
 pub use self::acker::Acker;
 pub use self::builder::DeliveryBuilder;
@@ -27,6 +26,7 @@ use crate::api;
 use crate::client::metrics::snapshot::Failure;
 use crate::driver::process_span;
 use crate::message::Message;
+use crate::mutex::Mutex;
 use crate::proto;
 
 /// A message that a [`Client`](crate::Client) has received. Settle it with [`ack`](Self::ack),

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use amqp_codec::ShortStr;
-use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 pub(super) use self::source::{Inlet, Source};
@@ -15,6 +14,7 @@ use super::prefetch::{Prefetch, PrefetchEvent};
 use super::stream::IsStream;
 use crate::api::{Consume, Consumer};
 use crate::error::{Closed, Error};
+use crate::mutex::Mutex;
 
 /// Why a subscription was interrupted.
 #[derive(Debug, Clone)]
@@ -85,10 +85,12 @@ impl Feed {
         &self.consume.method.queue
     }
 
+    #[cfg_attr(amqp_pauses, track_caller)]
     pub(super) fn read<T>(&self, read: impl FnOnce(&Life) -> T) -> T {
         read(&self.locked.lock().life)
     }
 
+    #[cfg_attr(amqp_pauses, track_caller)]
     pub(super) fn phase(&self) -> SubscriptionPhase {
         self.read(Life::phase)
     }
@@ -154,10 +156,12 @@ impl Feed {
     }
 
     /// Changes the life, and wakes everybody.
+    #[cfg_attr(amqp_pauses, track_caller)]
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut Life) -> T) -> T {
         self.change_locked(|locked| change(&mut locked.life))
     }
 
+    #[cfg_attr(amqp_pauses, track_caller)]
     fn change_locked<T>(&self, change: impl FnOnce(&mut Locked) -> T) -> T {
         let result: T = change(&mut self.locked.lock());
         self.wake(Wake::Everybody);
@@ -174,6 +178,7 @@ impl Feed {
         }
     }
 
+    #[cfg_attr(amqp_pauses, track_caller)]
     pub(super) fn advance(&self, trigger: Trigger) {
         self.change(|life| life.advance(trigger));
     }

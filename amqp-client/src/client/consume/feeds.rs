@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
 
 use amqp_codec::ShortStr;
-use parking_lot::Mutex;
 
 use super::feed::{Acks, Feed};
 use crate::api::Consume;
+use crate::mutex::Mutex;
 
 /// The number of queues for which [`Feeds::note_near_limit`] is remembered.
 const MAX_NEAR_LIMIT: usize = 1024;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use metrics::{Counter, Gauge, Histogram, Unit};
-use parking_lot::Mutex;
 
 use super::snapshot::{Failure, Metrics, PublishEnding};
+use crate::mutex::Mutex;
 
 /// The handles of the metrics that a client exports. Counters and gauges are reported as increments, so that the
 /// installed recorder holds the sum over all clients.

@@ -3,12 +3,12 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 #[cfg(feature = "metrics")]
 use super::facade::Facade;
 use super::snapshot::{Failure, Metrics, PublishEnding};
+use crate::mutex::Mutex;
 
 pub(in crate::client) struct Recorder {
     state: Mutex<State>,

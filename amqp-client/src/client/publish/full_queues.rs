@@ -15,7 +15,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use amqp_codec::ShortStr;
-use parking_lot::Mutex;
 
 pub(in crate::client) use self::gates::Gates;
 use self::lengths::{Counts, Lengths};
@@ -27,6 +26,7 @@ use crate::client::topology::description::QueueFacts;
 use crate::declare::QueueType;
 use crate::error::{Error, OneLine};
 use crate::message::Publication;
+use crate::mutex::Mutex;
 use crate::proto::Behaviour;
 
 /// The number of queues that are remembered from commit to commit.

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use amqp_codec::{ShortStr, TooLong};
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::attempts::Attempts;
@@ -23,6 +22,7 @@ use crate::client::session::connections::Route;
 use crate::client::session::pool::{Pool, PublishChannel};
 use crate::error::{CommitError, Error, NotSent};
 use crate::message::{Message, Publication};
+use crate::mutex::Mutex;
 use crate::proto::Behaviour;
 
 /// A broker transaction, whose messages wait for its commit. Returned by

@@ -3,13 +3,13 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::client::event::ClientEvent;
 use crate::client::options::ClientOptions;
 use crate::error::OneLine;
 use crate::message::Publication;
+use crate::mutex::Mutex;
 
 /// The rate of logging: the least time between two reports of one trouble.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use amqp_codec::ShortStr;
 use amqp_codec::content::Property;
-use parking_lot::Mutex;
 
 use crate::message::{Message, Publication};
+use crate::mutex::Mutex;
 
 /// A size that no operator is expected to forbid.
 const SMALL: usize = 16 << 10;

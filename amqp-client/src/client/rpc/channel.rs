@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_codec::ShortStr;
-use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
@@ -18,6 +17,7 @@ use crate::client::session::pool::{Pool, PublishChannel};
 use crate::declare::QueueDeclare;
 use crate::error::{Error, UsageError};
 use crate::message::Publication;
+use crate::mutex::Mutex;
 
 /// The least time between two warnings about replies without a correlation id.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -211,7 +211,7 @@ mod tests {
             id: &id,
             receiver,
         });
-        let left: Vec<_> = waiting.into_inner().unwrap().into_keys().collect();
+        let left: Vec<_> = waiting.lock().take().unwrap().into_keys().collect();
         assert_eq!(left, [other]);
     }
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_codec::ReplyCode;
-use parking_lot::Mutex;
 use tracing::Instrument;
 
 use super::requester::REQUEST_FAILED;
@@ -25,6 +24,7 @@ use crate::client::worker::waiting_room::Door;
 use crate::declare::QueueDeclare;
 use crate::error::{Chain, Error, UsageError};
 use crate::message::Message;
+use crate::mutex::Mutex;
 
 /// How long the queue of a [`Server`] exists after its last consumer has ended, so that requests survive a restart of the
 /// server. The broker refuses to declare an existing queue with another value.

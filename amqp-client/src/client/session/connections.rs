@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use amqp_codec::{ReplyCode, short};
-use parking_lot::Mutex;
 use tokio::runtime;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -22,6 +21,7 @@ use crate::client::event::{ClientEvent, State};
 use crate::client::options::ClientOptions;
 use crate::driver::discards::Discards;
 use crate::error::{CloseCause, Closed, Error, UsageError};
+use crate::mutex::Mutex;
 
 /// A busy broker or its proxy can leave a handshake unanswered beyond the deadline of a call. A
 /// caller that can do without the second connection waits only this long for it.

@@ -3,11 +3,11 @@
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
-use parking_lot::Mutex;
 use tokio::runtime;
 use tokio::sync::Notify;
 
 use crate::error::{CloseCause, Closed, Error, UsageError};
+use crate::mutex::Mutex;
 
 /// A value that a task of its own opens. The next caller can therefore use it even if the first one gives up.
 pub(in crate::client) struct Opening<T>(Arc<Cell<T>>);

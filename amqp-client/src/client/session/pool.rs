@@ -14,7 +14,6 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use amqp_codec::ShortStr;
-use parking_lot::Mutex;
 use tokio::runtime;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -32,6 +31,7 @@ use super::lazy::Opening;
 use super::low_disk::LowDisk;
 use crate::api::{Channel, Connection};
 use crate::error::{Error, UsageError};
+use crate::mutex::Mutex;
 
 /// The pool keeps this many channels for publishing open, even if nobody uses them. From this
 /// number on, it reuses the channel of another exchange before it opens a new one.

@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use amqp_codec::{MethodId, ReplyCode, ShortStr};
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::api::Connection;
 use crate::client::backoff::{Backoff, Losses};
 use crate::client::broker_errors::may_have_caused;
 use crate::error::{Closed, Error, ErrorKind};
+use crate::mutex::Mutex;
 
 /// At this size, the older half is forgotten. A suspect that was forgotten too early costs one more connection.
 const BOUND: usize = 16_384;

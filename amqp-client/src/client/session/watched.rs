@@ -3,6 +3,8 @@
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, watch};
 
+use crate::mutex::{self, Guard};
+
 /// Wakes its waiters in the order in which they came. A `watch` channel alone wakes them in a random order that no seed
 /// controls, so a simulation could not be replayed.
 #[derive(Default)]
@@ -20,8 +22,9 @@ impl<T> Watched<T> {
     }
 
     #[inline]
-    pub(in crate::client) fn borrow(&self) -> watch::Ref<'_, T> {
-        self.value.borrow()
+    #[cfg_attr(amqp_pauses, track_caller)]
+    pub(in crate::client) fn borrow(&self) -> Guard<watch::Ref<'_, T>> {
+        mutex::guard(|| self.value.borrow())
     }
 
     /// Returns a receiver for the application.
@@ -30,30 +33,37 @@ impl<T> Watched<T> {
     }
 
     /// Returns the old value, so that it is dropped outside of the lock.
+    #[cfg_attr(amqp_pauses, track_caller)]
     pub(in crate::client) fn replace(&self, value: T) -> T {
-        let old: T = self.value.send_replace(value);
-        self.changed.notify_waiters();
-        old
+        mutex::with_own_lock(|| {
+            let old = self.value.send_replace(value);
+            self.changed.notify_waiters();
+            old
+        })
     }
 
     /// Replaces the value if `may_change` allows it, and returns whether it did.
+    #[cfg_attr(amqp_pauses, track_caller)]
     pub(in crate::client) fn replace_if(
         &self,
         may_change: impl Fn(&T) -> bool,
         mut value: T,
     ) -> bool {
         // The old value may hold a connection, so it is dropped outside of the lock.
-        let has_changed: bool = self.value.send_if_modified(|current| {
-            let changes: bool = may_change(current);
+        let swap = |current: &mut T| {
+            let changes = may_change(current);
             if changes {
                 std::mem::swap(current, &mut value);
             }
             changes
-        });
-        if has_changed {
-            self.changed.notify_waiters();
-        }
-        has_changed
+        };
+        mutex::with_own_lock(|| {
+            let has_changed = self.value.send_if_modified(swap);
+            if has_changed {
+                self.changed.notify_waiters();
+            }
+            has_changed
+        })
     }
 
     /// Makes the waiters look again, although the value is the same.

@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use amqp_codec::ShortStr;
-use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
@@ -31,6 +30,7 @@ use crate::client::session::pool::Pool;
 use crate::config::NEVER;
 use crate::declare::Binding;
 use crate::error::{Chain, Closed, Error, ErrorKind, OneLine, Operation};
+use crate::mutex::Mutex;
 use crate::proto::Behaviour;
 
 /// The number of channels on which the writer works at the same time, if the connection has four times as many.

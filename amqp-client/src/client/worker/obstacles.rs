@@ -2,9 +2,8 @@
 
 use std::sync::{Arc, Weak};
 
-use parking_lot::Mutex;
-
 use crate::error::NoControls;
+use crate::mutex::Mutex;
 
 /// Counts for as long as it is held.
 pub(in crate::client) type Obstacle = Arc<String>;

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_codec::MethodId;
-use parking_lot::Mutex;
 
 use super::retries::{ERROR, HEADERS_DROPPED, RETRIES, copy};
 use super::room::Room;
@@ -20,6 +19,7 @@ use crate::client::session::pool::Pool;
 use crate::declare::QueueDeclare;
 use crate::error::Error;
 use crate::message::Message;
+use crate::mutex::Mutex;
 use crate::proto;
 
 /// The most messages that are moved at once, and the size at which no more are taken.

@@ -4,8 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use parking_lot::{Mutex, MutexGuard};
-
+use crate::mutex::{Mutex, MutexGuard};
 use crate::proto::Delivery;
 
 /// The memory that a buffered delivery needs for its queue entry and for allocator overhead. If this memory were not

@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use amqp_codec::Value;
-use parking_lot::Mutex;
 
 use crate::declare::StreamOffset;
+use crate::mutex::Mutex;
 use crate::proto::{Delivery, STREAM_OFFSET};
 
 /// How many bytes of each end of a body are in its fingerprint.

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use amqp_codec::{MethodId, ShortStr};
-use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::precheck::{Failed, Precheck};
@@ -15,6 +14,7 @@ use crate::client::publish::held::Held;
 use crate::client::publish::state::PublishState;
 use crate::client::session::pool::{Pool, PublishChannel};
 use crate::error::{CommitError, Error, Operation, UsageError};
+use crate::mutex::Mutex;
 
 pub(in crate::client::consume) struct Committer {
     turn: tokio::sync::Mutex<Turn>,

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_codec::{ReplyCode, ShortStr};
-use parking_lot::Mutex;
 
 use crate::api::TxChannel;
 use crate::client::backoff::Backoff;
@@ -24,6 +23,7 @@ use crate::client::topology::writer::Writer;
 use crate::declare::ExchangeDeclare;
 use crate::error::{Closed, CommitError, Error, ErrorKind, Initiator, UsageError};
 use crate::message::{Message, Publication};
+use crate::mutex::Mutex;
 
 /// The number of exchanges that a subscription remembers.
 const MAX_EXCHANGES: usize = 1024;

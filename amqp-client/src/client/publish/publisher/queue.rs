@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use amqp_codec::ShortStr;
-use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tracing::Span;
@@ -27,6 +26,7 @@ use crate::client::publish::decision::{RetryPhase, SEARCH_FACTOR};
 use crate::client::publish::failure::{FailureReason, NotSentReason};
 use crate::client::publish::state::PublishState;
 use crate::message::Publication;
+use crate::mutex::Mutex;
 
 /// Names a lane. `channel` is the [key](Options::channel_key) of a shared channel.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 
-use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::publish::{AttemptChannel, Ending, Publish};
 use crate::api::Confirm;
 use crate::client::publish::failure::{FailureReason, NotSentReason};
+use crate::mutex::Mutex;
 
 pub(super) enum Reply {
     End(Ending),

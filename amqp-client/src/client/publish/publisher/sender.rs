@@ -5,7 +5,6 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
 
-use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -18,6 +17,7 @@ use crate::client::publish::failure::{FailureReason, NotSentReason};
 use crate::client::session::pool::Pool;
 use crate::client::topology::writer::Writer;
 use crate::driver::Unwritten;
+use crate::mutex::Mutex;
 
 pub(super) struct Sender {
     pub(super) queue: Arc<Queue>,

@@ -9,7 +9,6 @@ use std::task::{Context, Poll, Wake, Waker, ready};
 use amqp_codec::content::Property;
 use futures_core::Stream;
 use futures_sink::Sink;
-use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tracing::Instrument;
 
@@ -18,6 +17,7 @@ use crate::client::publish::failure::{FailureReason, NotSentReason, PublishFailu
 use crate::client::publish::prepare::id_origin;
 use crate::driver::{Patience, Yielding};
 use crate::message::{IdOrigin, Publication};
+use crate::mutex::Mutex;
 
 /// A sink that publishes messages, and a stream of their outcomes. Made by [`Publisher::sink`].
 ///

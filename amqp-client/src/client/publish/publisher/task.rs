@@ -8,14 +8,13 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use parking_lot::Mutex;
-
 use super::publish::{AttemptChannel, Placement};
 use super::queue::{Entry, LaneKey, Queue};
 use super::round::Round;
 use super::sender::{Sender, Setback};
 use crate::api::Confirm;
 use crate::driver::Unwritten;
+use crate::mutex::Mutex;
 
 /// tokio lets a task use 128 units of its budget in a row. If each publish took one, the lane would
 /// never catch up with a program on the same thread, and no publish would get the fast path again.

@@ -16,13 +16,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::{Pool, Waiters};
 use crate::client::broker_errors::channel_limit;
 use crate::error::{Closed, Error, UsageError};
+use crate::mutex::Mutex;
 
 /// RabbitMQ sends close-ok before it stops counting a channel, and nothing shows when it has.
 pub(in crate::client) const COUNT_LAG: Duration = Duration::from_millis(20);

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use amqp_codec::ShortStr;
-use parking_lot::Mutex;
 
 use super::Pool;
 use crate::api::Channel;
 use crate::client::session::lazy::Slot;
 use crate::error::Error;
+use crate::mutex::Mutex;
 
 /// When each channel of a queue has so many calls under way, the queue gets another one.
 const CALLS_PER_CHANNEL: usize = 8;

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::timeouts::Substitute;
@@ -16,6 +15,7 @@ use crate::api::{Channel, ConfirmChannel};
 use crate::client::session::lazy::{Opening, runtime_ended};
 use crate::config::ConfirmOptions;
 use crate::error::Error;
+use crate::mutex::Mutex;
 
 /// About the time in which a quorum queue elects a leader. A full queue nacks too, and must not
 /// cost a channel for each message.

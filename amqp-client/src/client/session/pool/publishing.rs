@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_codec::{MethodId, ShortStr};
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Pool, Purpose};
@@ -16,6 +15,7 @@ use crate::client::broker_errors::{ErrorClass, is_low_on_disk};
 use crate::client::session::low_disk::{LowDisk, Refusal};
 use crate::counts::Counts;
 use crate::error::{Closed, Error, Initiator, Operation, UsageError, short_text};
+use crate::mutex::Mutex;
 use crate::proto::ChannelId;
 
 /// The number of exchanges that a channel remembers.

@@ -8,12 +8,12 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use amqp_codec::{ReplyCode, ShortStr};
-use parking_lot::{Mutex, MutexGuard};
 
 use super::{Lease, Pool, StreamId};
 use crate::client::session::lazy::{Opened, Opening};
 use crate::config::ConfirmOptions;
 use crate::error::{Error, STALLED};
+use crate::mutex::{Mutex, MutexGuard};
 
 /// Dropping a channel wakes tasks, so that happens outside of the lock.
 #[derive(Default)]

@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_codec::ShortStr;
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Lease, Pool};
 use crate::client::session::lazy::{Opened, Slot};
 use crate::config::ConfirmOptions;
 use crate::error::Error;
+use crate::mutex::Mutex;
 
 /// With more silent routing keys, the whole channel is replaced.
 const MAX_KEYS: usize = 16;
