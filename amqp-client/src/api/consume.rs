@@ -352,7 +352,7 @@ impl Consumer {
     }
 
     /// Starts the basic.cancel call. Returns `None` if the consumer was already cancelled.
-    pub(crate) fn start_cancel(&self) -> Result<Option<Call>, UsageError> {
+    fn start_cancel(&self) -> Result<Option<Call>, UsageError> {
         self.core.cancel_consumer(self.id, self.tag.clone())
     }
 

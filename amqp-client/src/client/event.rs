@@ -73,7 +73,8 @@ pub enum ClientEvent {
     Ready,
     /// The connection ended.
     Disconnected(Arc<Closed>),
-    /// The client is closed. Calls that are still running may report more events after this one.
+    /// The client is closed. No event follows, except [`MessagesLost`](Self::MessagesLost) for a
+    /// subscription or a worker that is still ending.
     Closed,
     /// Messages will never reach the application, or may not. The [guide](crate::guide::losses) has
     /// the details of these cases:

@@ -89,12 +89,16 @@ impl Health {
         let mut causes = Vec::new();
         let state = client.state.borrow().clone();
         match &state {
-            State::Ready(connection) if connection.is_open() => {
+            State::Ready(connection) => {
                 let session = client.session.borrow().clone();
-                causes.extend(session.iter().flat_map(|it| of_connections(client, it)));
-            }
-            State::Ready(_) => {
-                causes.push(NotReady::Connection("the connection has ended".to_owned()));
+                let found = session.map(|session| of_connections(client, &session));
+                // This is asked last, because the causes of a connection vanish when it ends.
+                match found.filter(|_| connection.is_open()) {
+                    Some(found) => causes.extend(found),
+                    None => {
+                        causes.push(NotReady::Connection("the connection has ended".to_owned()))
+                    }
+                }
             }
             State::Connecting => causes.push(no_connection(client, "connecting")),
             State::Recovering(closed) if client.open_session().is_some() => {

@@ -113,6 +113,8 @@ mod publish;
 mod recovery;
 mod rpc;
 mod session;
+#[cfg(test)]
+mod tests;
 mod topology;
 mod user_code;
 mod worker;

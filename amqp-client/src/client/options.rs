@@ -1,4 +1,5 @@
 mod credentials;
+mod events;
 
 use std::fmt;
 use std::pin::Pin;
@@ -9,6 +10,7 @@ use tokio::sync::broadcast;
 use tokio::time::{Instant, timeout};
 
 use self::credentials::Provider;
+use self::events::Events;
 use super::backoff::Backoff;
 use super::event::ClientEvent;
 use super::{expiry, user_code};
@@ -45,7 +47,7 @@ pub struct ClientOptions {
     pub(super) first_connect: Duration,
     backoff: Backoff,
     give_up_consuming: Duration,
-    events: broadcast::Sender<ClientEvent>,
+    events: Events,
 }
 
 /// A connection that has just been opened.
@@ -59,9 +61,6 @@ pub(super) struct Link {
 
 type OpenFn = dyn Fn(ConnectOptions) -> OpenFuture + Send + Sync;
 type OpenFuture = Pin<Box<dyn Future<Output = Result<Connection, Error>> + Send>>;
-
-/// The number of events that are kept for a slow receiver.
-const EVENT_CAPACITY: usize = 256;
 
 impl ClientOptions {
     /// Creates client options from connection options. All other settings have their defaults.
@@ -77,7 +76,7 @@ impl ClientOptions {
             first_connect: Duration::from_secs(60),
             backoff: Backoff::new(Duration::from_millis(200), Duration::from_secs(10)),
             give_up_consuming: Duration::from_secs(300),
-            events: broadcast::Sender::new(EVENT_CAPACITY),
+            events: Events::new(),
         }
     }
 
@@ -265,8 +264,13 @@ impl ClientOptions {
 
     pub(super) fn report(&self, event: ClientEvent) {
         event.log();
-        // Sending fails only if nobody has subscribed to the events, so the error is ignored.
-        let _ = self.events.send(event);
+        self.events.send(event);
+    }
+
+    /// Several clients can be made from clones of the options, and each closes by itself.
+    pub(super) fn for_new_client(mut self) -> Self {
+        self.events = self.events.for_new_client();
+        self
     }
 
     /// Returns the options for the next attempt to open a main connection.

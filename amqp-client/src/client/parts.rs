@@ -30,6 +30,7 @@ pub(super) struct Parts {
 
 impl Parts {
     pub(super) fn new(options: ClientOptions) -> Self {
+        let options = options.for_new_client();
         let connections = Arc::new(Connections::new(options.clone()));
         let recorder = Arc::new(Recorder::new());
         let topology = Arc::new(Writer::new(connections.clone(), recorder.clone()));

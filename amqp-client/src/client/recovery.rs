@@ -85,8 +85,6 @@ impl Drop for Running {
     fn drop(&mut self) {
         self.0.connections.abandon();
         self.0.recorder.blocked(false);
-        // `recover` may have set the session after the client was closed. Dropping it closes its connections.
-        drop(self.0.connections.session.replace(None));
     }
 }
 
@@ -167,10 +165,12 @@ async fn become_ready(parts: &Parts, session: &Arc<Session>) -> Infallible {
     // The state is already ready if `Client::connect` opened this connection.
     let is_ready: bool = state.is_ready();
     drop(state);
-    if is_ready || connection.is_open() && connections.set_state(State::Ready(connection.clone())) {
-        if session.number > 1 {
-            parts.recorder.reconnected();
-        }
+    let is_open = connection.is_open();
+    // Whoever sees the new state may read the metrics.
+    if is_open && session.number > 1 {
+        parts.recorder.reconnected();
+    }
+    if is_ready || is_open && connections.set_state(State::Ready(connection.clone())) {
         options.report(ClientEvent::Ready);
         parts.topology.end_restoration();
     }
@@ -181,10 +181,9 @@ async fn become_ready(parts: &Parts, session: &Arc<Session>) -> Infallible {
 async fn resume(parts: &Parts, session: &Arc<Session>) {
     let (connections, topology) = (&parts.connections, &parts.topology);
     let is_restored: bool = topology.restored_quickly().await;
-    if !session.main.connection.is_open() {
+    if !session.main.connection.is_open() || !connections.set_session(session) {
         return;
     }
-    connections.session.replace(Some(session.clone()));
     let mut rest = pin!(async {
         topology.restored().await;
         wait_for_consume_attempts(parts, session.number).await;

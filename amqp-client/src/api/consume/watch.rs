@@ -61,10 +61,8 @@ impl Consumer {
     /// Cancels a consumer that nobody reads any more, once. Whenever its buffer is full, that is
     /// emptied, so that cancel-ok can arrive.
     pub(crate) fn stop(&self) {
-        if self.core.shared().stop_reading(self.id) {
-            // This fails only if the channel has ended, and the consumer with it.
-            let _ = self.start_cancel();
-        }
+        let shared = self.core.shared();
+        shared.stop_reading(self.core.id(), self.id, self.tag.clone());
     }
 
     /// Cancels the consumer, unless that has begun.

@@ -245,12 +245,17 @@ impl Feed {
     /// Whether the application expects deliveries, but has no consumer that can get them.
     pub(in crate::client) fn lacks_consumer(&self) -> bool {
         use SubscriptionPhase::*;
-        match self.phase() {
+        // The phase is read last. A consumer never starts again, and before the client cancels one,
+        // it changes the phase.
+        let has_ended =
+            |source: &Arc<Source>| !source.consumer.as_ref().is_some_and(Consumer::is_active);
+        let ended = self.source().filter(has_ended).map(|source| source.key);
+        self.read(|life| match life.phase() {
             Starting | Filling | Changing | HandingOver => false,
-            Checking | Active => !self.has_consumer(),
+            Checking | Active => life.current() == ended,
             Waiting | Emptying | Resuming => true,
             Stopping(cause) | Released(cause) | Ended(cause) => cause == Cause::Failed,
-        }
+        })
     }
 
     pub(in crate::client) fn has_consumer(&self) -> bool {

@@ -83,7 +83,11 @@ impl PublishState {
         if !self.is_repairing(publication) {
             return Ok(());
         }
-        let _ = timeout_at(until, self.topology.repaired(publication)).await;
+        let waited = timeout_at(until, self.topology.repaired(publication)).await;
+        // Asking again could find the next repair, and fail the message long before its deadline.
+        if waited.is_ok() && !self.connections.state.borrow().is_closed() {
+            return Ok(());
+        }
         match self.is_repairing(publication) {
             false => Ok(()),
             true if self.is_connected_for(publication) => Err(NotSentReason::NotRestored),

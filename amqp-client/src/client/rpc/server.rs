@@ -158,7 +158,7 @@ impl Server {
             .instrument(span)
         };
         let tasks = (handling.concurrency, Door::default());
-        handling::each(&client, consume, tasks, handle, stop).await
+        handling::each(&client, consume, tasks, handle, stop, None).await
     }
 }
 

@@ -170,6 +170,20 @@ impl Connections {
         self.state.replace_if(|state| !state.is_closed(), new)
     }
 
+    /// Makes this the current session. Returns `false` if the client has closed without it.
+    ///
+    /// A session that was current before the close stays, because [`close`](Self::close) has to find
+    /// its connections.
+    pub(in crate::client) fn set_session(&self, session: &Arc<Session>) -> bool {
+        let is_new = self.session.replace(Some(session.clone())).is_none();
+        // A close on another thread may have missed the session, which no call has used yet.
+        let is_too_late = is_new && self.state.borrow().is_closed();
+        if is_too_late {
+            drop(self.session.replace(None));
+        }
+        !is_too_late
+    }
+
     pub(in crate::client) async fn flush(&self) -> Result<(), Error> {
         self.discards.report_after(self.flush_session()).await
     }
@@ -184,8 +198,17 @@ impl Connections {
                 State::Connecting | State::Ready(_) => UsageError::NotConnected.into(),
             });
         };
+        let pools: Vec<Arc<Pool>> = session
+            .publishing_pools()
+            .chain(session.spare.pool())
+            .collect();
+        // A close on another thread may have taken the second connection from the session.
+        if self.state.borrow().is_closed() {
+            return Err(self.why_closed());
+        }
+
         let mut flushed: Result<(), Error> = Ok(());
-        for pool in session.publishing_pools().chain(session.spare.pool()) {
+        for pool in pools {
             flushed = flushed.and(pool.connection.flush_channels().await);
         }
         flushed
@@ -324,6 +347,12 @@ impl Connections {
         side.or_else(|| (session.main.connection.is_open()).then(|| session.main.clone()))
     }
 
+    fn is_spare(&self, pool: &Arc<Pool>) -> bool {
+        let session: Option<Arc<Session>> = self.session.borrow().clone();
+        let spare = session.and_then(|session| session.spare.pool());
+        spare.is_some_and(|spare| Arc::ptr_eq(&spare, pool))
+    }
+
     /// Runs `act`, and runs it again while the error is temporary. `call_deadline` limits the wait for a connection and
     /// the start of each attempt, so `act` must enforce its own deadline.
     pub(in crate::client) async fn on_connection<T, E, F>(
@@ -360,8 +389,9 @@ impl Connections {
                 ErrorClass::Unavailable | ErrorClass::Expired => {
                     culprit.map_or_else(|| quick.next(), |it| self.quarantine.delay(&it))
                 }
-                // The spare connection cannot read the client's own exclusive queue. Its answer ends the suspicion.
-                ErrorClass::Locked if is_suspect => quick.next(),
+                // The spare connection cannot read the client's own exclusive queue. Its answer ends
+                // the suspicion, unless another call has just done that.
+                ErrorClass::Locked if is_suspect || self.is_spare(&pool) => quick.next(),
                 ErrorClass::Gone | ErrorClass::Locked | ErrorClass::Refused => return Err(error),
             };
             if !*self.consuming.borrow() && matches!(route, Route::Reading(_))

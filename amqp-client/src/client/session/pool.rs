@@ -253,7 +253,9 @@ impl Pool {
     fn start_channel(
         &self,
     ) -> Result<impl Future<Output = Result<Channel, Error>> + use<>, UsageError> {
-        if self.connection.is_open() && !self.budget.take() {
+        // The count comes first, because it leaves out a connection that has just ended.
+        let held = self.budget.open_channels();
+        if self.connection.is_open() && !self.budget.take(held) {
             return Err(self.too_many_channels());
         }
         self.connection.start_channel()

@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::Instrument;
@@ -62,6 +62,7 @@ impl Handling {
 
 /// Consumes, and spawns a task for each delivery. At most `tasks` tasks run at the same time, apart from those behind
 /// `door`. When `stop` completes, stops taking deliveries and waits for the running tasks and the end of the consumer.
+/// Dropping `stop_signal` tells those tasks of the stop.
 ///
 /// # Errors
 /// Fails if the consumer cannot be started, or if the broker refuses to restart it for longer than
@@ -72,6 +73,7 @@ pub(in crate::client) async fn each<F>(
     tasks: (u16, Door),
     mut handle: impl FnMut(Delivery) -> F + Send + 'static,
     stop: impl Future<Output = ()>,
+    stop_signal: Option<mpsc::Receiver<()>>,
 ) -> Result<(), Error>
 where
     F: Future<Output = ()> + Send + 'static,
@@ -83,6 +85,9 @@ where
     let spawn = move |running: &mut JoinSet<()>, delivery| _ = running.spawn(handle(delivery));
     let mut dispatcher: JoinSet<JoinSet<()>> =
         spawn_dispatcher(subscription.reader(), stops, tasks, Box::new(spawn));
+    // The subscription stops before the tasks learn of it, also if this future is dropped. Otherwise
+    // a message that a task gives back could come again, and count twice against its delivery limit.
+    let in_order_of_ending = (subscription, (stop_signal, stopping));
     let stop = async {
         tokio::select! {
             biased;
@@ -90,15 +95,15 @@ where
             () = client.consume.connections.stopped_consuming() => {}
         }
     };
-    // A worker's tasks retry refused publishes until `stop` is dropped (see `Worker::run`). It is dropped here, before
-    // the tasks are joined. Otherwise the join could wait for ever.
     let ended = tokio::select! {
         biased;
         () = watcher.watch(stop) => None,
         ended = dispatcher.join_next() => ended,
     };
-    drop(stopping);
+    let (subscription, signals) = in_order_of_ending;
     let handlers = async {
+        // Without the signals, a task could retry a refused publish for ever.
+        drop(signals);
         match ended.or(dispatcher.join_next().await) {
             Some(Ok(mut running)) => while running.join_next().await.is_some() {},
             Some(Err(error)) if error.is_panic() => resume_unwind(error.into_panic()),

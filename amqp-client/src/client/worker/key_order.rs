@@ -31,8 +31,8 @@ impl fmt::Debug for KeyOf {
 
 pub(super) struct Turns {
     key_of: KeyOf,
-    /// For each key, the end of its latest turn. A value says that the message went back to the queue.
-    latest: HashMap<u64, oneshot::Receiver<()>>,
+    /// For each key, the end of its latest turn. No value comes if its task is aborted.
+    latest: HashMap<u64, oneshot::Receiver<End>>,
     /// The size of `latest` at which the turns that are over are forgotten.
     sweep_at: usize,
     /// Deliveries that wait for their turn do not count towards the concurrency.
@@ -55,18 +55,25 @@ impl Turns {
             (self.latest).retain(|_, end| end.try_recv() == Err(TryRecvError::Empty));
             self.sweep_at = 2 * self.latest.len() + 16;
         }
-        let (went_back, end) = oneshot::channel();
+        let (ending, end) = oneshot::channel();
         Turn {
             earlier: self.latest.insert((self.key_of.0)(delivery), end),
-            went_back,
+            ending,
             running: self.running.clone(),
         }
     }
 }
 
+#[derive(Debug, PartialEq)]
+enum End {
+    Done,
+    /// The message is left to the next worker, so the later ones must not overtake it.
+    WentBack,
+}
+
 pub(super) struct Turn {
-    earlier: Option<oneshot::Receiver<()>>,
-    went_back: oneshot::Sender<()>,
+    earlier: Option<oneshot::Receiver<End>>,
+    ending: oneshot::Sender<End>,
     running: Arc<Semaphore>,
 }
 
@@ -78,20 +85,27 @@ impl Turn {
         work: impl Future<Output = ()>,
         is_stopping: impl Fn() -> bool,
     ) {
-        let follows_back = match self.earlier {
-            Some(earlier) => earlier.await.is_ok(),
-            None => false,
+        let earlier = match self.earlier {
+            Some(earlier) => earlier.await.ok(),
+            None => Some(End::Done),
         };
+        // A dropped worker aborts its tasks one at a time, and has not come to this one yet.
+        if earlier.is_none() && is_stopping() {
+            return;
+        }
+
         let _permit = self.running.acquire().await;
-        if follows_back {
+        if earlier == Some(End::WentBack) {
             delivery.give_up();
         } else if delivery.is_outstanding() {
             work.await;
         }
-        // The later ones must not overtake a message that is left to the next worker.
-        if delivery.was_requeued() && is_stopping() {
-            let _ = self.went_back.send(());
-        }
+        let _ = self
+            .ending
+            .send(match delivery.was_requeued() && is_stopping() {
+                true => End::WentBack,
+                false => End::Done,
+            });
     }
 }
 
@@ -111,5 +125,24 @@ mod tests {
         (1..1000).for_each(|key| drop(take(key)));
         assert!(take(0).earlier.is_some());
         assert!(turns.latest.len() < 100, "{}", turns.latest.len());
+    }
+
+    #[tokio::test]
+    async fn during_a_stop_a_message_follows_a_finished_one_but_not_an_aborted_one() {
+        for is_aborted in [false, true] {
+            let mut turns = Turns::new(KeyOf::new(|_| ()), 1);
+            let delivery = Delivery::builder(Message::new("tea")).build().unwrap();
+            let [first, second, third] = [(); 3].map(|()| turns.take(&delivery));
+            match is_aborted {
+                true => drop(first),
+                false => first.run(&delivery, async {}, || true).await,
+            }
+
+            let mut handled = 0;
+            for turn in [second, third] {
+                turn.run(&delivery, async { handled += 1 }, || true).await;
+            }
+            assert_eq!(handled, if is_aborted { 0 } else { 2 });
+        }
     }
 }

@@ -300,7 +300,6 @@ impl Worker {
                 () = stop => {}
                 () = setup.refused() => {}
             }
-            drop(running);
         };
         let handle = Arc::new(handle);
         let handle = move |mut delivery: Delivery| {
@@ -328,7 +327,7 @@ impl Worker {
                 }
             }
         };
-        handling::each(&client, consume, tasks, handle, stop).await?;
+        handling::each(&client, consume, tasks, handle, stop, Some(running)).await?;
         setup.finish().await
     }
 

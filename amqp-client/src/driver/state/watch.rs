@@ -2,10 +2,12 @@
 
 use std::task::{Context, Poll};
 
+use amqp_codec::ShortStr;
+
 use super::buffer::Unread;
 use super::overflow::WhenFull;
 use super::{ConsumerEnd, Shared};
-use crate::proto::{ConsumerId, Delivery};
+use crate::proto::{ChannelId, ConsumerId, Delivery};
 
 impl Shared {
     pub(crate) fn is_consumer_active(&self, consumer: ConsumerId) -> bool {
@@ -42,14 +44,22 @@ impl Shared {
         self.with(|state| state.stall_no_more(consumer, WhenFull::RequeueTheRest));
     }
 
-    /// Records that nobody reads the consumer any more. Returns `false` if that was known.
-    pub(crate) fn stop_reading(&self, consumer: ConsumerId) -> bool {
+    /// Records that nobody reads the consumer any more, and cancels it the first time. The lock
+    /// keeps the requeue of a second caller from overtaking the cancel.
+    pub(crate) fn stop_reading(
+        &self,
+        channel: ChannelId,
+        consumer: ConsumerId,
+        tag: ShortStr<'static>,
+    ) {
         self.with(|state| {
             let slot = state.consumers.get(&consumer);
             let is_news: bool = slot.is_some_and(|slot| slot.when_full != WhenFull::Empty);
             state.stall_no_more(consumer, WhenFull::Empty);
-            is_news
-        })
+            if is_news {
+                state.cancel_once(channel, consumer, tag);
+            }
+        });
     }
 
     /// Puts a delivery back into the buffer. Returns `false` if its consumer or connection is ending.

@@ -180,7 +180,15 @@ impl<'p> Ticket<'p> {
 
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
-        if !self.has_reply {
+        if self.has_reply {
+            return;
+        }
+        // The task goes on as soon as the publish is abandoned, so a batch has to stop first. In a
+        // shared lane, the task must not put the publish back after it was looked for.
+        if self.publisher.options.own_lane.is_some() {
+            self.withdraw(NotSentReason::EarlierFailed);
+            self.mailbox.abandon();
+        } else {
             self.mailbox.abandon();
             self.withdraw(NotSentReason::EarlierFailed);
         }

@@ -184,12 +184,13 @@ impl ChannelBudget {
         self.with(|state| state.is_spent()) == Some(true)
     }
 
-    /// Counts a channel that is about to be opened. Returns `false` if it has to wait.
-    pub(super) fn take(&self) -> bool {
+    /// Counts a channel that is about to be opened beside `held` others. Returns `false` if it has
+    /// to wait.
+    pub(super) fn take(&self, held: usize) -> bool {
         let take = |state: &mut State| (!state.is_spent()).then(|| state.counted += 1).is_some();
         let may_open: bool = self.with(take).unwrap_or(true);
         if may_open {
-            self.held.store(self.open_channels(), Ordering::Relaxed);
+            self.held.store(held, Ordering::Relaxed);
         }
         may_open
     }

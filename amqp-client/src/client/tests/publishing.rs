@@ -1,0 +1,103 @@
+use std::future::ready;
+use std::rc::Rc;
+
+use amqp_codec::{ReplyCode, short};
+use futures_util::future::Either;
+
+use super::stage::{Stage, at_each_point, open};
+use crate::Error;
+use crate::client::State;
+use crate::client::topology::key::Key;
+use crate::prelude::*;
+
+/// The exchange `orders` leads to the queue `work`.
+fn with_exchange() -> Rc<Stage> {
+    let stage = Stage::new();
+    let topology = Topology::new()
+        .exchange(ExchangeDeclare::new("orders", ExchangeKind::Fanout))
+        .binding(Binding::queue("work").to("orders"));
+    stage.run(stage.client.declare(topology)).unwrap();
+    stage
+}
+
+/// Does what each publisher does that the broker has told that the exchange is missing.
+fn begin_repair(stage: &Stage) {
+    let exchange = Key::Exchange(short!("orders"));
+    assert!(stage.client.parts.topology.check(&exchange));
+}
+
+#[test]
+fn a_publish_does_not_fail_early_because_a_second_repair_begins() {
+    at_each_point(|point| {
+        let stage = with_exchange();
+        let unconfirmed = stage.client.fire_and_forget();
+        let publish = || unconfirmed.publish("orders", "", Message::new("tea"));
+        stage.run(publish()).unwrap();
+        begin_repair(&stage);
+
+        let published = stage.interrupt_briefly(point, publish(), begin_repair)?;
+
+        assert!(published.is_ok(), "point {point}: {published:?}");
+        Some(())
+    });
+}
+
+#[test]
+fn a_dropped_batch_does_not_skip_a_message_and_send_the_next() {
+    at_each_point(|point| {
+        let stage = with_exchange();
+        let mut batch = stage.client.publisher().batch();
+        batch.add("orders", "", Message::new("first"));
+        batch.add("", "work", Message::new("second"));
+        // The first message waits for a repair, which waits for a queue.
+        stage.declare(QueueDeclare::new("slow").durable());
+        let binding = Topology::new().binding(Binding::queue("slow").to("orders"));
+        stage.run(stage.client.declare(binding)).unwrap();
+        assert!(stage.broker.queue("slow").make_unavailable());
+        stage.broker.delete_exchange("orders").unwrap();
+        begin_repair(&stage);
+        let mut finish = Box::pin(batch.finish());
+        assert!(stage.poll(&mut finish).is_pending());
+        stage.run_tasks();
+        assert_eq!(stage.broker.queue("work").ready(), 0);
+
+        stage.interrupt(point, async { drop(finish) }, |_| {})?;
+
+        stage.run_tasks();
+        assert_eq!(stage.broker.queue("work").ready(), 0, "point {point}");
+        Some(())
+    });
+}
+
+/// With a budget of zero, and no second connection to try more, calls would fail for a minute.
+#[test]
+fn a_channel_that_is_opened_beside_a_refusal_does_not_make_the_budget_zero() {
+    at_each_point(|point| {
+        let stage = Stage::with(|options, broker| {
+            let broker = broker.clone();
+            options.open_with(move |options| match broker.clients().is_empty() {
+                true => Either::Left(open(&broker, options)),
+                false => Either::Right(ready(Err(Error::other("too many connections")))),
+            })
+        });
+        let publisher = stage.client.publisher().not_mandatory();
+        for exchange in ["amq.direct", "amq.fanout"] {
+            let publish = publisher.publish(exchange, "", Message::new("opens a channel"));
+            stage.run(publish).unwrap();
+        }
+        let State::Ready(connection) = stage.client.state().borrow().clone() else {
+            panic!("the client is not ready");
+        };
+
+        let consume = stage.client.consume(Consume::new("work"));
+        let subscription = stage.interrupt_briefly(point, consume, move |stage| {
+            let text = "number of channels opened for user 'guest' has reached the maximum \
+                        allowed user limit of 2";
+            stage.broker.clients()[0].close(ReplyCode::NOT_ALLOWED, text);
+            stage.run_tasks_until(|| !connection.is_open());
+        })?;
+
+        assert!(subscription.is_ok(), "point {point}: {subscription:?}");
+        Some(())
+    });
+}
