@@ -1,5 +1,8 @@
 //! What a flush reports about channels and connections that have ended.
 
+use std::sync::Arc;
+
+use amqp_broker::Broker;
 use amqp_client::codec::ReplyCode;
 use amqp_client::error::ErrorKind;
 use amqp_client::{Connection, QueueDeclare, Topology};
@@ -27,6 +30,28 @@ async fn a_refused_publish_fails_the_flushes_under_way_and_no_later_one() {
         .unwrap();
     client.flush().await.unwrap();
     assert_eq!(broker.queue("work").ready(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_channel_that_the_broker_closes_by_itself_fails_the_flush_under_way() {
+    let broker = Arc::new(Broker::start().await.unwrap());
+    let client = connect(over_pipes(options(broker.address()), broker.clone())).await;
+    let unconfirmed = client.fire_and_forget();
+    let publish = || unconfirmed.publish("", "work", message("tea"));
+    publish().await.unwrap();
+    client.flush().await.unwrap();
+
+    let connection = broker.clients().remove(0);
+    connection.stop_reading();
+    publish().await.unwrap();
+    let close = async {
+        connection.close_channel(1, ReplyCode::PRECONDITION_FAILED, "timed out");
+        connection.resume();
+    };
+    let (flushed, ()) = tokio::join!(client.flush(), close);
+
+    let error = flushed.unwrap_err();
+    assert!(error.to_string().contains("timed out"), "{error}");
 }
 
 #[tokio::test]

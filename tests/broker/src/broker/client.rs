@@ -21,11 +21,14 @@ impl Client {
     }
 
     /// Closes a channel with channel.close; with a hard error code, the connection. Does nothing if the channel is not open.
+    ///
+    /// The close names class 0 and method 0, as RabbitMQ's does when no method has caused it.
     pub fn close_channel(&self, channel: u16, code: ReplyCode, text: &str) {
-        let channel = self.0.protocol().channel(channel);
-        if let Some(channel) = channel {
-            self.0.fail(channel, code, text);
-        }
+        self.0.tell(|protocol| {
+            if let Some(channel) = protocol.channel(channel) {
+                protocol.fail_without_method(channel, code, text);
+            }
+        });
     }
 
     /// Closes the connection's socket without connection.close.
