@@ -1,14 +1,12 @@
 //! A limit on the channels of a user, which RabbitMQ enforces by closing the connection.
 
-mod account;
-
 use amqp_client::client::Subscription;
 use amqp_client::{ConnectOptions, Consume};
+use amqp_test_support::account::Account;
 use amqp_tests::Version;
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
-use self::account::Account;
 use super::channels::publish_in_turn;
 use super::*;
 

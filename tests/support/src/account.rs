@@ -13,26 +13,38 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream
 /// RabbitMQ goes on counting a channel for a moment after its close-ok.
 const LAG: Duration = Duration::from_millis(2);
 
+/// A user with limits.
 #[derive(Clone)]
-pub(super) struct Account {
-    pub(super) broker: Arc<Broker>,
+pub struct Account {
+    /// The broker behind the limits.
+    pub broker: Arc<Broker>,
     counts: Arc<Mutex<Counts>>,
 }
 
+/// The limits of an account, and how much of them is used.
 #[derive(Default)]
-pub(super) struct Counts {
-    pub(super) max_channels: usize,
-    pub(super) max_connections: Option<usize>,
-    pub(super) channels: usize,
-    pub(super) refusals: usize,
+pub struct Counts {
+    /// The limit for all connections together.
+    pub max_channels: usize,
+    /// `None` for no limit.
+    pub max_connections: Option<usize>,
+    /// The channels that count against the limit.
+    pub channels: usize,
+    /// How many connections the limit on channels has closed.
+    pub refusals: usize,
     connections: usize,
 }
 
 impl Account {
     /// Its broker has the queues `work` and `empty`.
-    pub(super) async fn with_channels(max_channels: usize) -> Self {
+    pub async fn with_channels(max_channels: usize) -> Self {
         let broker = Arc::new(Broker::start().await.unwrap());
         assert!(broker.queue("work").declare() && broker.queue("empty").declare());
+        Account::at(broker, max_channels)
+    }
+
+    /// An account at a broker that runs already.
+    pub fn at(broker: Arc<Broker>, max_channels: usize) -> Self {
         let counts = Arc::new(Mutex::new(Counts {
             max_channels,
             ..Counts::default()
@@ -40,11 +52,13 @@ impl Account {
         Account { broker, counts }
     }
 
-    pub(super) fn counts(&self) -> MutexGuard<'_, Counts> {
+    /// For reading and changing.
+    pub fn counts(&self) -> MutexGuard<'_, Counts> {
         self.counts.lock().unwrap()
     }
 
-    pub(super) fn options(&self) -> ClientOptions {
+    /// Options for a client that connects with this account.
+    pub fn options(&self) -> ClientOptions {
         let account = self.clone();
         ClientOptions::new(ConnectOptions::new()).open_with(move |options| {
             let stream = account.accept();
@@ -52,7 +66,8 @@ impl Account {
         })
     }
 
-    fn accept(&self) -> Result<DuplexStream, Error> {
+    /// Returns the client's end of a new connection, unless the account has too many.
+    pub fn accept(&self) -> Result<DuplexStream, Error> {
         let mut counts = self.counts();
         if counts.max_connections == Some(counts.connections) {
             return Err(Error::other("too many connections"));
