@@ -72,7 +72,6 @@ fn a_close_during_a_reconnect_leaves_no_connection_and_is_the_last_event() {
         stage.broker.clients()[0].cut();
 
         stage.interrupt_tasks(point, |stage| _ = stage.client.close().now_or_never())?;
-        stage.run(stage.client.close()).ok();
         stage.run_tasks();
 
         assert_eq!(stage.broker.clients().len(), 0, "point {point}");
