@@ -34,8 +34,14 @@ const MIXES: [Mix; 3] = [
     },
 ];
 
-static SEED: LazyLock<Option<usize>> =
-    LazyLock::new(|| std::env::var("AMQP_PAUSES").ok()?.parse().ok());
+#[expect(
+    clippy::expect_used,
+    reason = "a test must not pass without its pauses"
+)]
+static SEED: LazyLock<Option<usize>> = LazyLock::new(|| {
+    let seed = std::env::var("AMQP_PAUSES").ok()?;
+    Some(seed.parse().expect("AMQP_PAUSES is a number"))
+});
 
 /// How often each pausing site was reached, by its hash.
 static VISITS: Mutex<BTreeMap<u64, u64>> = Mutex::new(BTreeMap::new());

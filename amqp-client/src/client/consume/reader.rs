@@ -6,6 +6,7 @@ use std::task::{Context, Poll, ready};
 
 use super::delivery::{Delivery, Received};
 use super::feed::{Feed, Interruption, Next, Source};
+use super::life::{Cause, Trigger, Wake};
 use super::prefetch::PrefetchEvent;
 use super::state::ConsumeState;
 use super::stream::IsStream;
@@ -54,6 +55,15 @@ impl Reader {
                 None => return Poll::Ready(None),
             }
         }
+    }
+
+    /// Hands out no more deliveries. The subscription must be stopped or dropped right afterwards,
+    /// because only that wakes those who wait for it.
+    pub(in crate::client) fn stop_without_waking(&self) {
+        self.feed.step(|life| {
+            life.advance(Trigger::Stop(Cause::Asked));
+            Wake::Nobody
+        });
     }
 
     pub(super) fn poll_item(&self, cx: &mut Context<'_>) -> Poll<Option<Item>> {

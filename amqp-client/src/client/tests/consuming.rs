@@ -36,11 +36,8 @@ fn fragile_messages_in_the_end(stage: &Stage) -> usize {
 fn the_stop_of_a_worker_counts_once_against_the_delivery_limit() {
     at_each_point(|point| {
         let stage = with_fragile_messages(1);
-        let worker = stage.client.worker("fragile").dead_letter_failures();
-        let worker = worker.retries(1, Duration::from_secs(3600));
-        let (stop, stopped) = oneshot::channel::<()>();
-        let fail = |_| async { Err::<(), _>("no") };
-        let mut run = Box::pin(worker.run(fail, async { drop(stopped.await) }));
+        let (stop, stopped) = oneshot::channel();
+        let mut run = Box::pin(run_failing_worker(&stage, stopped));
         start(&stage, &mut run);
 
         drop(stop);
@@ -52,7 +49,7 @@ fn the_stop_of_a_worker_counts_once_against_the_delivery_limit() {
 }
 
 #[test]
-fn the_drop_of_a_worker_counts_once_against_the_delivery_limit() {
+fn the_drop_of_a_worker_counts_once_for_a_message_in_its_handler() {
     at_each_point(|point| {
         let stage = with_fragile_messages(1);
         let worker = stage.client.worker("fragile").dead_letter_failures();
@@ -71,13 +68,68 @@ fn the_drop_of_a_worker_counts_once_against_the_delivery_limit() {
     });
 }
 
+/// On one thread, the tasks of a dropped worker give their messages up before they are aborted.
+/// From a queue they requeue them, which RabbitMQ 4.3 does not count. From a stream they report them.
+#[test]
+fn a_dropped_worker_gives_up_a_message_that_waits_for_its_retry() {
+    for is_stopped_first in [false, true] {
+        let stage = Stage::new();
+        stage.declare(
+            QueueDeclare::new("fragile")
+                .durable()
+                .queue_type(QueueType::Stream),
+        );
+        let (stop, stopped) = oneshot::channel();
+        let mut run = Box::pin(run_failing_worker(&stage, stopped));
+        poll_for_a_while(&stage, &mut run);
+        stage.broker.queue("fragile").put("tea");
+        poll_for_a_while(&stage, &mut run);
+
+        if is_stopped_first {
+            drop(stop);
+            assert!(stage.poll(&mut run).is_pending());
+        }
+        drop(run);
+        stage.run_tasks();
+
+        assert_eq!(stage.client.metrics().losses, 1, "{is_stopped_first}");
+    }
+}
+
+#[test]
+fn the_drop_of_a_worker_counts_once_for_a_message_that_waits_for_its_retry() {
+    at_each_point(|point| {
+        let stage = with_fragile_messages(1);
+        let (_stop, stopped) = oneshot::channel();
+        let mut run = Box::pin(run_failing_worker(&stage, stopped));
+        start(&stage, &mut run);
+
+        stage.interrupt(point, async { drop(run) }, |_| {})?;
+
+        assert_eq!(fragile_messages_in_the_end(&stage), 1, "point {point}");
+        Some(())
+    });
+}
+
+/// Each message waits in the worker for a retry that never comes.
+async fn run_failing_worker(stage: &Stage, stop: oneshot::Receiver<()>) -> Result<(), Error> {
+    let worker = stage.client.worker("fragile").dead_letter_failures();
+    let worker = worker.retries(1, Duration::from_secs(3600));
+    let fail = |_| async { Err::<(), _>("no") };
+    worker.run(fail, async { drop(stop.await) }).await
+}
+
 /// Runs a worker until its handler has got the message.
 fn start(stage: &Stage, run: &mut (impl Future + Unpin)) {
+    poll_for_a_while(stage, run);
+    assert_eq!(stage.broker.queue("fragile").unacked(), 1);
+}
+
+fn poll_for_a_while(stage: &Stage, run: &mut (impl Future + Unpin)) {
     for _ in 0..10 {
         assert!(stage.poll(run).is_pending());
         stage.run_tasks();
     }
-    assert_eq!(stage.broker.queue("fragile").unacked(), 1);
 }
 
 #[test]

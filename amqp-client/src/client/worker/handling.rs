@@ -60,9 +60,25 @@ impl Handling {
     }
 }
 
+/// Tells a worker's tasks of the stop when it is dropped, which also happens with the future of the
+/// worker.
+struct StopSignal {
+    reader: Reader,
+    _running: Option<mpsc::Receiver<()>>,
+}
+
+impl Drop for StopSignal {
+    /// The subscription stops first. Otherwise a message that a task gives back could come again,
+    /// and count twice against its delivery limit. But the tasks are woken first, so that those of a
+    /// dropped worker can give their messages back before the dispatcher aborts them.
+    fn drop(&mut self) {
+        self.reader.stop_without_waking();
+    }
+}
+
 /// Consumes, and spawns a task for each delivery. At most `tasks` tasks run at the same time, apart from those behind
 /// `door`. When `stop` completes, stops taking deliveries and waits for the running tasks and the end of the consumer.
-/// Dropping `stop_signal` tells those tasks of the stop.
+/// Dropping `running` tells those tasks of the stop.
 ///
 /// # Errors
 /// Fails if the consumer cannot be started, or if the broker refuses to restart it for longer than
@@ -73,7 +89,7 @@ pub(in crate::client) async fn each<F>(
     tasks: (u16, Door),
     mut handle: impl FnMut(Delivery) -> F + Send + 'static,
     stop: impl Future<Output = ()>,
-    stop_signal: Option<mpsc::Receiver<()>>,
+    running: Option<mpsc::Receiver<()>>,
 ) -> Result<(), Error>
 where
     F: Future<Output = ()> + Send + 'static,
@@ -85,25 +101,27 @@ where
     let spawn = move |running: &mut JoinSet<()>, delivery| _ = running.spawn(handle(delivery));
     let mut dispatcher: JoinSet<JoinSet<()>> =
         spawn_dispatcher(subscription.reader(), stops, tasks, Box::new(spawn));
-    // The subscription stops before the tasks learn of it, also if this future is dropped. Otherwise
-    // a message that a task gives back could come again, and count twice against its delivery limit.
-    let in_order_of_ending = (subscription, (stop_signal, stopping));
+    let signal = StopSignal {
+        reader: subscription.reader(),
+        _running: running,
+    };
     let stop = async {
+        let _signal = signal;
         tokio::select! {
             biased;
             () = stop => {}
             () = client.consume.connections.stopped_consuming() => {}
         }
     };
+    // A worker's tasks retry refused publishes until `stop` and its signal are dropped. That happens here, before
+    // the tasks are joined. Otherwise the join could wait for ever.
     let ended = tokio::select! {
         biased;
         () = watcher.watch(stop) => None,
         ended = dispatcher.join_next() => ended,
     };
-    let (subscription, signals) = in_order_of_ending;
+    drop(stopping);
     let handlers = async {
-        // Without the signals, a task could retry a refused publish for ever.
-        drop(signals);
         match ended.or(dispatcher.join_next().await) {
             Some(Ok(mut running)) => while running.join_next().await.is_some() {},
             Some(Err(error)) if error.is_panic() => resume_unwind(error.into_panic()),

@@ -94,12 +94,13 @@ impl Turn {
             return;
         }
 
-        let _permit = self.running.acquire().await;
+        let permit = self.running.acquire().await;
         if earlier == Some(End::WentBack) {
             delivery.give_up();
         } else if delivery.is_outstanding() {
             work.await;
         }
+        drop(permit);
         let _ = self
             .ending
             .send(match delivery.was_requeued() && is_stopping() {
