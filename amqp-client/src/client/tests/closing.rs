@@ -1,4 +1,5 @@
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -30,6 +31,29 @@ fn close_returns_only_when_the_second_connection_has_closed() {
 
         let are_open: Vec<_> = connections.lock().iter().map(Connection::is_open).collect();
         assert_eq!(are_open, [false, false], "point {point}");
+        Some(())
+    });
+}
+
+#[test]
+fn close_ends_a_publish_that_waits_for_the_second_connection() {
+    at_each_point(|point| {
+        let stage = Stage::with(|options, _| options.separate_connections());
+        let _refusing = stage.broker.on_connect().cut_after(0).always();
+        stage.broker.clients()[1].cut();
+        stage.run_tasks();
+        let publisher = stage.client.publisher();
+        let mut publish = Box::pin(publisher.publish("", "work", Message::new("tea")));
+        assert!(stage.poll(&mut publish).is_pending());
+        stage.run_tasks();
+
+        stage
+            .interrupt(point, stage.client.close(), |_| {})?
+            .unwrap();
+        stage.run_tasks();
+
+        let has_failed = matches!(stage.poll(&mut publish), Poll::Ready(Err(_)));
+        assert!(has_failed, "point {point}");
         Some(())
     });
 }
