@@ -18,9 +18,9 @@ mod pauses;
 mod stopping;
 
 #[cfg(not(any(amqp_pauses, test)))]
-pub(crate) use self::plain::{Guard, Mutex, MutexGuard, guard, with_own_lock};
+pub(crate) use self::plain::*;
 #[cfg(any(amqp_pauses, test))]
-pub(crate) use self::stopping::{Guard, Mutex, MutexGuard, guard, with_own_lock};
+pub(crate) use self::stopping::*;
 
 #[cfg(not(any(amqp_pauses, test)))]
 mod plain {
