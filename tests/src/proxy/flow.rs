@@ -155,7 +155,7 @@ impl Flow {
     }
 
     /// How often this method has passed.
-    pub(super) fn count_method(&self, method: MethodId) -> usize {
+    pub fn count_method(&self, method: MethodId) -> usize {
         let spans = self.frames();
         spans.iter().filter(|it| it.method == Some(method)).count()
     }

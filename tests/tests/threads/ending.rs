@@ -32,10 +32,7 @@ pub(crate) async fn close(
             "a connection is open after `close`"
         );
         for (queue, number) in unconfirmed {
-            assert!(
-                world.stored(&queue).contains(&number),
-                "`close` has lost {number} of {queue}"
-            );
+            world.assert_stored(&queue, &[number]);
         }
     }
 }

@@ -9,7 +9,7 @@ use amqp_client::codec::MethodId;
 use amqp_client::prelude::*;
 use amqp_test_support::account::Account;
 use amqp_tests::Proxy;
-use amqp_tests::proxy::{self, Faults, Flow};
+use amqp_tests::proxy::{self, Faults};
 
 use crate::plan::{Access, Ending};
 use crate::world::World;
@@ -99,8 +99,9 @@ impl Network {
     /// The number of a connection that has had a channel, and whose close has not reached the proxy.
     pub(crate) fn used_but_unclosed(&self) -> Option<usize> {
         self.proxy.links().iter().position(|link| {
-            has_passed(link.to_server(), MethodId::CHANNEL_OPEN)
-                && !has_passed(link.to_server(), MethodId::CONNECTION_CLOSE)
+            let sent = link.to_server();
+            sent.count_method(MethodId::CHANNEL_OPEN) > 0
+                && sent.count_method(MethodId::CONNECTION_CLOSE) == 0
         })
     }
 
@@ -134,16 +135,11 @@ impl Network {
     /// Lets the first token expire as soon as its connection has another. That is no fault.
     pub(crate) async fn expire_first_token_when_renewed(self: Arc<Self>) {
         let first = self.proxy.link(0).await;
-        while !has_passed(first.to_client(), MethodId::CONNECTION_UPDATE_SECRET_OK) {
+        let received = first.to_client();
+        while received.count_method(MethodId::CONNECTION_UPDATE_SECRET_OK) == 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         self.world.broker.expire_password("guest", "0");
         self.world.reach("a renewed token");
     }
-}
-
-fn has_passed(flow: &Flow, method: MethodId) -> bool {
-    flow.frames()
-        .iter()
-        .any(|frame| frame.method == Some(method))
 }

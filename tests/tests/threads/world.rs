@@ -98,6 +98,14 @@ impl World {
             .collect()
     }
 
+    /// Checks that a queue has these messages, as a confirm, commit, flush or close has promised.
+    #[track_caller]
+    pub(crate) fn assert_stored(&self, queue: &str, numbers: &[Number]) {
+        let stored = self.stored(queue);
+        let has_all = numbers.iter().all(|number| stored.contains(number));
+        assert!(has_all, "{queue} must have {numbers:?}, but has {stored:?}");
+    }
+
     /// Adds a check for the time when the client has no connection left.
     pub(crate) fn check_last(&self, check: impl FnOnce(&World) + Send + 'static) {
         self.last_checks.lock().unwrap().push(Box::new(check));

@@ -88,19 +88,14 @@ fn a_flush_beside_a_close_does_not_leave_out_the_second_connection() {
 #[test]
 fn a_close_during_a_reconnect_leaves_no_connection_and_is_the_last_event() {
     at_each_point(|point| {
-        let mut events = None;
-        let stage = Stage::with(|options, _| {
-            events = Some(options.events());
-            options
-        });
+        let stage = Stage::new();
         stage.broker.clients()[0].cut();
 
         stage.interrupt_tasks(point, |stage| _ = stage.client.close().now_or_never())?;
         stage.run_tasks();
 
         assert_eq!(stage.broker.clients().len(), 0, "point {point}");
-        let mut events = events.unwrap();
-        let events: Vec<_> = std::iter::from_fn(|| events.try_recv().ok()).collect();
+        let events = stage.take_events();
         let closed = events
             .iter()
             .position(|event| matches!(event, ClientEvent::Closed));
@@ -112,11 +107,7 @@ fn a_close_during_a_reconnect_leaves_no_connection_and_is_the_last_event() {
 /// The last handle closes the client, and the consumer ends only afterwards.
 #[test]
 fn a_loss_is_still_reported_after_the_close() {
-    let mut events = None;
-    let stage = Stage::with(|options, _| {
-        events = Some(options.events());
-        options
-    });
+    let stage = Stage::new();
     stage.broker.queue("work").put("tea");
     let subscription = stage.consume(Consume::new("work").no_ack());
 
@@ -124,8 +115,7 @@ fn a_loss_is_still_reported_after_the_close() {
     drop(stage.client.parts.connections.close());
     stage.run_tasks();
 
-    let mut events = events.unwrap();
-    let events: Vec<_> = std::iter::from_fn(|| events.try_recv().ok()).collect();
+    let events = stage.take_events();
     let [
         ..,
         ClientEvent::Closed,

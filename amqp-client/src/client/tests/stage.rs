@@ -1,5 +1,6 @@
 //! A client and its broker, whose tasks run only when a test lets them.
 
+use std::cell::RefCell;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
@@ -8,8 +9,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use amqp_broker::Broker;
-
 use tokio::runtime::{Builder, Runtime};
+use tokio::sync::broadcast;
 
 use crate::mutex::interruption::Interruption;
 use crate::prelude::*;
@@ -22,6 +23,7 @@ const MAX_STEPS: usize = 10_000;
 pub(super) struct Stage {
     pub(super) client: Client,
     pub(super) broker: Arc<Broker>,
+    events: RefCell<broadcast::Receiver<ClientEvent>>,
     runtime: Runtime,
 }
 
@@ -54,10 +56,12 @@ impl Stage {
         let options = ClientOptions::new(ConnectOptions::new())
             .backoff(Duration::from_millis(1), Duration::from_millis(2))
             .open_with(move |options| open(&target, options));
+        let events = RefCell::new(options.events());
         let client = runtime.block_on(Client::connect(configure(options, &broker)));
         let stage = Stage {
             client: client.unwrap(),
             broker,
+            events,
             runtime,
         };
         stage.run_tasks();
@@ -141,6 +145,10 @@ impl Stage {
         let mut interruption = Interruption::at(point, move || action(&stage));
         interruption.during(|| self.run_tasks_for(Duration::from_millis(10)));
         interruption.has_happened().then_some(())
+    }
+
+    pub(super) fn take_events(&self) -> Vec<ClientEvent> {
+        std::iter::from_fn(|| self.events.borrow_mut().try_recv().ok()).collect()
     }
 
     pub(super) fn declare(&self, queue: QueueDeclare) {

@@ -64,13 +64,15 @@ impl Handling {
 /// worker.
 struct StopSignal {
     reader: Reader,
-    _running: Option<mpsc::Receiver<()>>,
+    _receiver: Option<mpsc::Receiver<()>>,
 }
 
 impl Drop for StopSignal {
-    /// The subscription stops first. Otherwise a message that a task gives back could come again,
-    /// and count twice against its delivery limit. But the tasks are woken first, so that those of a
-    /// dropped worker can give their messages back before the dispatcher aborts them.
+    /// Stops the subscription before the receiver is dropped. Otherwise a message that a task gives
+    /// back could come again, and count twice against its delivery limit.
+    ///
+    /// This must not wake the dispatcher. In a dropped worker, that would abort the tasks before
+    /// they have given their messages back.
     fn drop(&mut self) {
         self.reader.stop_without_waking();
     }
@@ -78,7 +80,7 @@ impl Drop for StopSignal {
 
 /// Consumes, and spawns a task for each delivery. At most `tasks` tasks run at the same time, apart from those behind
 /// `door`. When `stop` completes, stops taking deliveries and waits for the running tasks and the end of the consumer.
-/// Dropping `running` tells those tasks of the stop.
+/// Dropping `stop_receiver` tells those tasks of the stop.
 ///
 /// # Errors
 /// Fails if the consumer cannot be started, or if the broker refuses to restart it for longer than
@@ -89,7 +91,7 @@ pub(in crate::client) async fn each<F>(
     tasks: (u16, Door),
     mut handle: impl FnMut(Delivery) -> F + Send + 'static,
     stop: impl Future<Output = ()>,
-    running: Option<mpsc::Receiver<()>>,
+    stop_receiver: Option<mpsc::Receiver<()>>,
 ) -> Result<(), Error>
 where
     F: Future<Output = ()> + Send + 'static,
@@ -103,7 +105,7 @@ where
         spawn_dispatcher(subscription.reader(), stops, tasks, Box::new(spawn));
     let signal = StopSignal {
         reader: subscription.reader(),
-        _running: running,
+        _receiver: stop_receiver,
     };
     let stop = async {
         let _signal = signal;

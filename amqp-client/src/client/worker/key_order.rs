@@ -100,13 +100,13 @@ impl Turn {
         } else if delivery.is_outstanding() {
             work.await;
         }
+        let end = match delivery.was_requeued() && is_stopping() {
+            true => End::WentBack,
+            false => End::Done,
+        };
+        // A message that already waits for the permit goes before the next one of this key.
         drop(permit);
-        let _ = self
-            .ending
-            .send(match delivery.was_requeued() && is_stopping() {
-                true => End::WentBack,
-                false => End::Done,
-            });
+        let _ = self.ending.send(end);
     }
 }
 

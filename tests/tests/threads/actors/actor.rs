@@ -97,11 +97,7 @@ impl Actor {
     pub(super) fn check_outcome<T>(&self, number: Number, outcome: Result<T, PublishFailure>) {
         let reason = outcome.err().map(|failure| failure.reason);
         match &reason {
-            None => assert!(
-                self.world.stored(&self.queue).contains(&number),
-                "{number} is confirmed, but not in {}",
-                self.queue
-            ),
+            None => self.world.assert_stored(&self.queue, &[number]),
             Some(reason) => self.check_reason(reason),
         }
         self.check_copies(number, reason);

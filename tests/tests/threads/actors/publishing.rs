@@ -202,13 +202,7 @@ async fn flush(actor: &Actor, client: &Client, numbers: &[Number]) {
         .iter()
         .filter(|role| **role == Role::FireAndForget);
     if actor.world.accept(flushed).is_some() && (plan.is_calm() || flushers.count() == 1) {
-        let stored = actor.world.stored(&actor.queue);
-        let has_all = numbers.iter().all(|number| stored.contains(number));
-        assert!(
-            has_all,
-            "{numbers:?} are flushed, but {} has {stored:?}",
-            actor.queue
-        );
+        actor.world.assert_stored(&actor.queue, numbers);
     }
 }
 

@@ -84,14 +84,7 @@ fn check_commit(
     committed: Result<Committed, CommitError>,
 ) {
     match committed {
-        Ok(_) => {
-            let stored = world.stored(queue);
-            let has_all = numbers.iter().all(|number| stored.contains(number));
-            assert!(
-                has_all,
-                "{numbers:?} are committed, but {queue} has {stored:?}"
-            );
-        }
+        Ok(_) => world.assert_stored(queue, numbers),
         Err(error) => assert!(!world.plan.is_strict(), "{error:?}"),
     }
     world.step();
