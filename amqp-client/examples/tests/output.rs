@@ -116,6 +116,13 @@ impl RunningExample {
     fn line(&mut self) -> String {
         self.lines.next().unwrap().unwrap()
     }
+
+    #[cfg(unix)]
+    fn signal(&self, signal: &str) {
+        let process = self.process.id().to_string();
+        let sent = Command::new("kill").args([signal, &process]).status();
+        assert!(sent.unwrap().success());
+    }
 }
 
 impl Drop for RunningExample {
@@ -138,7 +145,6 @@ async fn publisher() {
     }
 }
 
-/// `kill` sends SIGTERM.
 #[cfg(unix)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn worker() {
@@ -147,9 +153,7 @@ async fn worker() {
     let mut begun = [worker.line(), worker.line(), worker.line()];
     begun.sort();
     assert_eq!(begun, ["begin milk", "begin sugar", "begin tea"]);
-    let mut terminate = Command::new("kill");
-    let terminated = terminate.arg(worker.process.id().to_string()).status();
-    assert!(terminated.unwrap().success());
+    worker.signal("-TERM");
     let mut ended = [worker.line(), worker.line(), worker.line()];
     ended.sort();
     assert_eq!(ended, ["end milk", "end sugar", "end tea"]);
@@ -218,9 +222,38 @@ async fn service() {
     assert!(health.starts_with("HTTP/1.1 503"), "{health}");
 }
 
+#[cfg(unix)]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_web_services_stop_at_each_signal() {
+    let broker = Broker::start().await.unwrap();
+    for program in [
+        env!("CARGO_BIN_EXE_service"),
+        env!("CARGO_BIN_EXE_production"),
+    ] {
+        for signal in ["-TERM", "-INT"] {
+            let mut service = RunningExample::start(program, &broker);
+            let address = service.line();
+            let address = address.strip_prefix("http://").unwrap();
+            let health = http(address, "GET /health", "");
+            assert!(health.starts_with("HTTP/1.1 "), "{health}");
+            service.signal(signal);
+            let status = service.process.wait().unwrap();
+            assert!(status.success(), "{program} {signal}: {status}");
+        }
+    }
+}
+
+#[test]
+fn delay() {
+    let lines = run(env!("CARGO_BIN_EXE_delay"), &[]);
+    let seconds = lines[0].split(' ').nth(2).unwrap();
+    assert!(seconds.parse::<u32>().unwrap() >= 2, "{lines:?}");
+}
+
 #[test]
 fn every_program_tells_its_version() {
     for program in [
+        env!("CARGO_BIN_EXE_delay"),
         env!("CARGO_BIN_EXE_idempotent"),
         env!("CARGO_BIN_EXE_lab_duplicate"),
         env!("CARGO_BIN_EXE_lab_slow_broker"),
@@ -228,6 +261,7 @@ fn every_program_tells_its_version() {
         env!("CARGO_BIN_EXE_lab_unroutable"),
         env!("CARGO_BIN_EXE_outbox"),
         env!("CARGO_BIN_EXE_parked"),
+        env!("CARGO_BIN_EXE_production"),
         env!("CARGO_BIN_EXE_publisher"),
         env!("CARGO_BIN_EXE_retries"),
         env!("CARGO_BIN_EXE_service"),

@@ -15,6 +15,8 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::routing::{get, post};
 use axum::{Router, body::Bytes};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
+#[cfg(unix)]
+use tokio::signal::unix::{SignalKind, signal};
 
 #[derive(Clone)]
 struct Service {
@@ -57,9 +59,19 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             publisher,
             metrics,
         });
+    // Containers are stopped by SIGTERM. Windows has none, so Ctrl-Break takes its place there.
+    #[cfg(unix)]
+    let mut terminate = signal(SignalKind::terminate())?;
+    #[cfg(windows)]
+    let mut terminate = tokio::signal::windows::ctrl_break()?;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     println!("http://{}", listener.local_addr()?);
-    let stop = async { drop(tokio::signal::ctrl_c().await) };
+    let stop = async move {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = tokio::signal::ctrl_c() => {}
+        }
+    };
     axum::serve(listener, routes)
         .with_graceful_shutdown(stop)
         .await?;

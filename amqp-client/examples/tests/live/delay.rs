@@ -1,0 +1,54 @@
+//! The example's delay queue keeps its messages until their target takes them.
+
+use std::time::Duration;
+
+use amqp_client::Connection;
+use amqp_client::prelude::*;
+use amqp_test_support::wait::{soon, until};
+use amqp_tests::Version;
+use tokio::process::Command;
+
+use crate::{delete_empty, inspect, start_node};
+
+const DELAY_QUEUE: &str = "delay.2000ms.reminders";
+
+#[tokio::test]
+async fn v4_3() {
+    let node = start_node(Version::V4_3).await;
+    let mut example = Command::new(env!("CARGO_BIN_EXE_delay"));
+    let status = example
+        .env("AMQP_URL", node.uri())
+        .kill_on_drop(true)
+        .status();
+    assert!(soon("the example", status).await.unwrap().success());
+
+    // At first the target is missing.
+    let connection = Connection::open(node.uri()).await.unwrap();
+    delete_empty(&connection, "reminders").await;
+    let client = Client::connect(node.uri()).await.unwrap();
+    let publisher = client.publisher();
+    for number in 0..10_u8 {
+        let message = Message::new(vec![number]);
+        publisher.publish("", DELAY_QUEUE, message).await.unwrap();
+    }
+    let have_expired = async || inspect(&connection, DELAY_QUEUE).await.message_count == 0;
+    until("the end of the delay", have_expired).await;
+
+    // Then it is full for a while.
+    let target = QueueDeclare::new("reminders").durable().max_length(4);
+    let target = Topology::new().queue(target.overflow(QueueOverflow::RejectPublish));
+    client.declare(target).await.unwrap();
+    let is_full = async || inspect(&connection, "reminders").await.message_count == 4;
+    until("a full target", is_full).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+
+    let mut reminders = client.consume(Consume::new("reminders")).await.unwrap();
+    let mut missing: Vec<u8> = (0..10).collect();
+    while !missing.is_empty() {
+        let reminder = soon(&format!("{missing:?}"), reminders.next())
+            .await
+            .unwrap();
+        missing.retain(|number| [*number] != reminder.body());
+        reminder.ack();
+    }
+}
