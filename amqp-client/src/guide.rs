@@ -3,12 +3,14 @@
 //!
 //! | task | page |
 //! |---|---|
+//! | copy a whole service that loses no message | [`production`] |
 //! | publish without losing messages | [`publishing`] |
 //! | see what confirms and commits guarantee | [`guarantees`] |
 //! | write to a database and publish, so that both happen or neither does | [`outbox`] |
 //! | consume, and handle each message once | [`consuming`] |
 //! | avoid losing messages that a queue has confirmed | [`losses`] |
 //! | run handlers, and retry the messages that fail | [`retries`] |
+//! | deliver a message later | [`delays`] |
 //! | send a request to another service, and wait for the reply | [`requests`] |
 //! | survive lost connections, and stop without losing work | [`running`] |
 //! | run on a cluster, and see what the loss of a node does | [`clusters`] |
@@ -45,7 +47,7 @@ macro_rules! pages {
 
 pages! {
     publishing outbox consuming losses retries requests running security observing testing tuning queues brokers symptoms
-    guarantees clusters channels without_tokio protocol from_lapin from_amqprs
+    guarantees clusters channels without_tokio protocol from_lapin from_amqprs production delays
 }
 
 // The programs on this page need the feature `serde`.

@@ -309,6 +309,12 @@ impl Item {
         Some(Key::Exchange(ShortStr::try_from(name).ok()?.into_owned()))
     }
 
+    /// Whether a queue gives its dead letters a routing key in place of their own.
+    pub(super) fn has_dead_letter_key(&self) -> bool {
+        matches!(self, Item::Queue { declare, .. }
+            if declare.method.arguments.contains_key("x-dead-letter-routing-key"))
+    }
+
     pub(super) fn delays_messages(&self) -> bool {
         matches!(self, Item::Exchange(declare) if declare.method.kind == "x-delayed-message")
     }

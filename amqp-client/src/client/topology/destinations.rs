@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::key::Key;
 use super::record::Record;
-use super::routing::{Envelope, Kind, Match, Purpose};
+use super::routing::{Envelope, Kind, Match, Purpose, alternate};
 
 /// The exchanges, bindings and queues that a message may pass, and how sure each is.
 pub(super) struct Destinations(BTreeMap<Key, Match>);
@@ -56,4 +56,15 @@ pub(super) fn has_one_queue(message: &Envelope<'_>, record: &Record) -> bool {
     };
     destinations.queues().count() == 1
         && (message.exchange.is_empty() || !destinations.items().any(is_for_subscribers))
+}
+
+/// Whether the record shows that a message reaches no queue. It does not show what an exchange
+/// does whose bindings are all left to others.
+pub(super) fn has_no_queue(message: &Envelope<'_>, record: &Record) -> bool {
+    let keeps_nothing = |key: &Key| match key {
+        Key::Exchange(_) => record.outgoing(key).is_some() && alternate(key, record).is_none(),
+        Key::Queue(_) => false,
+        Key::Binding(_) => true,
+    };
+    Destinations::of(message, record).items().all(keeps_nothing)
 }

@@ -284,7 +284,7 @@ impl Kind {
     }
 }
 
-fn alternate(exchange: &Key, record: &Record) -> Option<Key> {
+pub(super) fn alternate(exchange: &Key, record: &Record) -> Option<Key> {
     let Item::Exchange(declare) = record.item(exchange)? else {
         return None;
     };

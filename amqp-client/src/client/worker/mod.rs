@@ -74,6 +74,9 @@ const DEFAULT_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// headers. The parked message keeps its body and its other properties, and gets the header `x-headers-dropped`.
 /// If only `x-error` does not fit, the worker leaves out just that header.
 ///
+/// For the broker, the routing key of a retry is `NAME`. If that queue has a dead-letter exchange, the exchange must
+/// [route this key too](crate::guide::retries#if-the-queue-has-a-dead-letter-exchange).
+///
 /// Retry queues need a fixed name, so only a worker that [dead-letters](Self::dead_letter_failures) can handle a
 /// [server-named queue](crate::Topology::server_named_queue).
 ///
@@ -358,6 +361,7 @@ impl Worker {
                 true => None,
                 false => {
                     check_queue(&client.consume, &handling.queue, &consume).await?;
+                    warn_if_retries_can_be_dropped(&client.consume, &consume);
                     Some(Places::new(
                         &handling.queue,
                         parks_in_quorum && broker.keeps_dead_letters,
@@ -424,6 +428,18 @@ async fn check_queue(client: &ConsumeState, queue: &str, consume: &Consume) -> R
     }
     // A misspelled name must leave no queues behind.
     existing::check(client, QueueDeclare::new(queue)).await
+}
+
+fn warn_if_retries_can_be_dropped(client: &ConsumeState, consume: &Consume) {
+    let queue = &consume.method.queue;
+    if client.topology.drops_dead_letter_by_name(queue) {
+        tracing::warn!(
+            queue = %OneLine(queue),
+            "a retried or replayed message can be lost if it is dead-lettered, because its routing \
+             key is the queue's name, and no binding of the dead-letter exchange in this topology \
+             matches that: bind that key too, or give a new queue a dead_letter_routing_key"
+        );
+    }
 }
 
 async fn process<H, F, E>(

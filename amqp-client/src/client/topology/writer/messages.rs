@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::Writer;
 use crate::client::topology::description::{Item, QueueFacts};
-use crate::client::topology::destinations::has_one_queue;
+use crate::client::topology::destinations::{has_no_queue, has_one_queue};
 use crate::client::topology::key::Key;
 use crate::client::topology::record::Record;
 use crate::client::topology::routing::Envelope;
@@ -114,6 +114,21 @@ impl Writer {
             })
         };
         reached.into_iter().filter_map(rejecting).collect()
+    }
+
+    /// Whether the topology shows that a dead letter of `queue` reaches no queue, if its routing
+    /// key is the name of `queue`.
+    pub(in crate::client) fn drops_dead_letter_by_name(&self, queue: &ShortStr<'static>) -> bool {
+        let record = &self.plan.lock().record;
+        let exchange = record
+            .item(&Key::Queue(queue.clone()))
+            // The record lacks most bindings of a passive topology.
+            .filter(|item| !item.is_passive() && !item.has_dead_letter_key())
+            .and_then(Item::dead_letter_exchange);
+        let Some(Key::Exchange(exchange)) = exchange else {
+            return false;
+        };
+        has_no_queue(&Envelope::to(&exchange, queue), record)
     }
 
     /// Whether the client has declared this exchange as one of the delayed-message plugin.
