@@ -57,8 +57,9 @@ macro_rules! settle_methods {
             self.settle(|view, tag| view.settle(tag, Settle::Ack))
         }
 
-        /// Puts the message back into its queue, to be delivered again (basic.nack with requeue). RabbitMQ 4.3 does
-        /// not count this against the delivery limit of a quorum queue; earlier versions do.
+        /// Puts the message back into its queue, to be delivered again (basic.nack with requeue).
+        /// Since RabbitMQ 4.3, this does not count against the delivery limit of a quorum queue.
+        /// In earlier versions it does.
         ///
         /// # Errors
         /// Like [`ack`](Self::ack).

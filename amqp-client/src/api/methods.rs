@@ -314,9 +314,10 @@ impl<M> Channel<M> {
     /// Each consumer keeps its own limit beside this one, **100 by default**. For a shared limit
     /// above that, also raise the prefetch of each consumer.
     ///
-    /// RabbitMQ 4.3 does not share this limit: it applies the value to each consumer separately. In earlier versions,
-    /// this limit is briefly lifted when a consumer starts with a different prefetch than the previous consumer. To
-    /// avoid this, give all consumers of the channel the same prefetch.
+    /// Since 4.3, RabbitMQ does not share this limit: it applies the value to each consumer
+    /// separately. In earlier versions, this limit is briefly lifted when a consumer starts with a
+    /// different prefetch than the previous consumer. To avoid this, give all consumers of the
+    /// channel the same prefetch.
     ///
     /// # Errors
     /// The channel or connection ended. RabbitMQ before 4.3 closes the connection (540) if a channel with a shared

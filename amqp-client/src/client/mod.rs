@@ -29,9 +29,9 @@
 //! |---|---|---|---|
 //! | the broker nacks a publish | is repeated after a delay; fails with `Rejected` at the deadline | stays valid | continues |
 //! | the broker returns a publish | fails immediately with `Unroutable`, unless [`Publisher::on_unroutable`] reroutes it | stays valid | continues |
-//! | a confirm or an ack takes too long | fails with `Unknown` at the deadline; later ones get a new channel | if its ack is late, the broker closes the channel (RabbitMQ 4.3 cancels the consumer, and only on a quorum queue): see the next two rows | continues after the broker has closed its channel or cancelled its consumer |
+//! | a confirm or an ack takes too long | fails with `Unknown` at the deadline; later ones get a new channel | if its ack is late, the broker closes the channel (since 4.3, RabbitMQ cancels the consumer, and only on a quorum queue): see the next two rows | continues after the broker has closed its channel or cancelled its consumer |
 //! | the broker closes a channel | is repeated with the same id, or fails with `Invalid` if it caused the close | is delivered again; an ack returns [`Settled::ComesAgain`] | continues on a new channel |
-//! | the broker cancels a consumer | continues | stays valid, unless its classic queue went down; on RabbitMQ 4.3 it is delivered again, and an ack returns [`Settled::ComesAgain`] | continues when the queue exists |
+//! | the broker cancels a consumer | continues | stays valid, unless its classic queue went down; since RabbitMQ 4.3 it is delivered again, and an ack returns [`Settled::ComesAgain`] | continues when the queue exists |
 //! | a queue is unavailable | to other queues continues, [unless RabbitMQ stops reading](crate::guide::clusters#one-queue-stops-a-whole-connection); it may also close the connection once | is delivered again if the connection closes | backs off, and continues when the queue is back |
 //! | the connection is lost, or its token expires | is repeated with the same id on the next connection | is delivered again; an ack returns [`Settled::ComesAgain`] | continues on the next connection |
 //! | the broker restarts | is repeated with the same id, after its route is restored | is delivered again, if the queue is durable and the message persistent | continues after its queue is restored |
@@ -353,7 +353,7 @@ impl Client {
     /// can also occur, and health may not show them:
     ///
     /// - When a node is lost, a quorum queue can keep the unacked messages of that node's consumers
-    ///   instead of redelivering them. On RabbitMQ 4.3, lower the broker's
+    ///   instead of redelivering them. Since RabbitMQ 4.3, you can lower the broker's
     ///   `consumer_disconnected_timeout`. On 4.0, move the queue's leader.
     /// - On RabbitMQ 4.0, the consumer of a quorum queue can stay silent after a node was frozen.
     ///   Monitor how far it lags behind, and subscribe again if it is stuck.

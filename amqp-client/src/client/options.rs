@@ -247,6 +247,8 @@ impl ClientOptions {
     /// - its overflow is `reject-publish-dlx`
     /// - its messages are larger than estimated
     /// - its dead letters and delayed retries take over 20% of its limit, or come from a policy
+    /// - it holds messages that are delayed by the header `x-opt-delivery-time` of
+    ///   [RabbitMQ 4.4](crate::guide::brokers#rabbitmq-44), which its reported length leaves out
     /// - it has gone over its limit unseen, and is still above 80%
     ///
     /// On RabbitMQ, a `Transaction` does not check a queue that is declared as classic. The broker

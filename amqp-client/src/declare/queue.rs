@@ -11,7 +11,7 @@ use crate::when::when;
 ///
 /// An invalid value, such as a name that is too long, is reported by the call that declares the queue. The setters for
 /// `x-` arguments are specific to RabbitMQ. The broker refuses the declaration (406) if the queue exists with different
-/// arguments. RabbitMQ 4.3 also refuses an option that the type of the queue does not support:
+/// arguments. Since 4.3, RabbitMQ also refuses an option that the queue's type does not support:
 ///
 /// | option | classic | quorum | stream |
 /// |---|---|---|---|
@@ -176,7 +176,8 @@ impl QueueDeclare {
     }
 
     /// Sets how long a delivery may stay unsettled (`x-consumer-timeout`, in whole milliseconds; RabbitMQ 3.12 and
-    /// later). In RabbitMQ 4.3 only quorum queues have such a timeout. It refuses the argument on other queues (406).
+    /// later). Since RabbitMQ 4.3, only quorum queues have such a timeout, and the broker refuses
+    /// the argument on other queues (406).
     pub fn consumer_timeout(self, timeout: Duration) -> Self {
         self.checked_argument(short!("x-consumer-timeout"), millis(timeout))
     }

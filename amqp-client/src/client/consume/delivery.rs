@@ -93,8 +93,9 @@ impl Delivery {
         self.ack()
     }
 
-    /// Puts the message back into its queue, to be delivered again (basic.nack with `requeue`). RabbitMQ 4.3 does not
-    /// count this against the delivery limit of a quorum queue; earlier versions do.
+    /// Puts the message back into its queue, to be delivered again (basic.nack with `requeue`).
+    /// Since RabbitMQ 4.3, this does not count against the delivery limit of a quorum queue. In
+    /// earlier versions it does.
     pub fn requeue(&self) -> Settled {
         self.settle(Verdict::Requeue)
     }

@@ -14,8 +14,8 @@ pub enum TopologyError {
     #[error("{}", list(.0))]
     Parts(Vec<NotDeclared>),
     /// The client is closed, the client did not connect in time, or the broker has refused a part by closing the
-    /// connection. For example, RabbitMQ 4.3 does that for a queue that is neither durable nor exclusive. The text then
-    /// names all parts that have failed. Other parts may be declared.
+    /// connection. For example, RabbitMQ does that since 4.3 for a queue that is neither durable
+    /// nor exclusive. The text then names all parts that have failed. Other parts may be declared.
     #[error(transparent)]
     Connection(Error),
 }
