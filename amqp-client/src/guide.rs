@@ -44,10 +44,14 @@ macro_rules! pages {
 }
 
 pages! {
-    publishing outbox consuming losses retries requests running security observing testing tuning queues brokers symptoms
+    outbox losses retries requests running security testing tuning queues brokers symptoms
     guarantees clusters channels without_tokio protocol from_lapin from_amqprs
 }
 
-// The programs on this page need the feature `serde`.
+// Some programs on these pages need the feature `serde`.
 #[cfg(any(not(doctest), feature = "serde"))]
-pages! { configuring }
+pages! { configuring publishing consuming }
+
+// The program for traces needs the OpenTelemetry SDK, so `amqp-tests` runs this page's doc tests.
+#[cfg(not(doctest))]
+pages! { observing }

@@ -37,3 +37,8 @@ pub use proxy::Proxy;
 pub use queue::{Got, drain};
 pub use rabbitmq::{Broker, Cluster, Version};
 pub use raw::RawClient;
+
+/// Runs the programs of this page of the guide, because `amqp-client` lacks the crates for traces.
+#[cfg(doctest)]
+#[doc = include_str!("../../amqp-client/guide/observing.md")]
+struct Observing;

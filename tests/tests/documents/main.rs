@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod error_causes;
+mod guide;
 mod markdown;
 mod readme;
 
