@@ -24,9 +24,11 @@ fn delay_queue(name: &str, delay: Duration, target: &str) -> QueueDeclare {
 async fn remind(client: &Client, delay: Duration) -> Result<Duration, Box<dyn Error>> {
     // With the delay in its name, a new delay is a new queue.
     let name = format!("delay.{}ms.reminders", delay.as_millis());
-    let reminders = QueueDeclare::new("reminders").durable();
+    let reminders = QueueDeclare::new("reminders")
+        .durable()
+        .queue_type(QueueType::Quorum);
     let topology = Topology::new()
-        .queue(reminders.queue_type(QueueType::Quorum))
+        .queue(reminders)
         .queue(delay_queue(&name, delay, "reminders"));
     client.declare(topology).await?;
 
