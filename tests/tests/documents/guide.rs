@@ -1,11 +1,28 @@
 //! The programs of the guide follow its advice, and its dependencies are those that we test with.
 
 use std::fs;
+use std::path::Path;
 
 use syn::visit::{self, Visit};
 use syn::{Expr, ExprMethodCall};
 
 use crate::{markdown_files, root};
+
+const EXAMPLES: &str = "amqp-client/examples/src/bin";
+
+/// The text of an example as a page quotes it, without the calls that only this repository needs.
+fn example(path: &Path) -> String {
+    let text = fs::read_to_string(path).unwrap();
+    let lines = text.split_inclusive('\n');
+    lines
+        .filter(|line| !line.contains("amqp_examples::"))
+        .collect()
+}
+
+pub(crate) fn examples() -> impl Iterator<Item = String> {
+    let paths = crate::files(&root().join(EXAMPLES)).into_iter();
+    paths.map(|path| example(&path))
+}
 
 /// The text of each block of code in this language.
 fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
@@ -104,33 +121,44 @@ fn a_durable_queue_without_its_type_is_found() {
     }
 }
 
-/// The first two numbers of the version that a manifest requires of a crate.
-fn series<'a>(manifest: &'a str, name: &str) -> Option<Vec<&'a str>> {
-    let start = format!("{name} = ");
-    let line = manifest.lines().find(|line| line.starts_with(&start))?;
-    Some(line.split('"').nth(1)?.split('.').take(2).collect())
+#[test]
+fn the_page_for_production_has_the_whole_example() {
+    let page = fs::read_to_string(root().join("amqp-client/guide/production.md")).unwrap();
+    let example = example(&root().join(EXAMPLES).join("production.rs"));
+    let (_header, program) = example.split_once("\n\n").unwrap();
+    assert_eq!(blocks(&page, "rust,ignore").join("\n"), program);
 }
 
-/// The doc tests of `amqp-tests` run the program, with the versions of the workspace.
-#[test]
-fn the_recipe_for_traces_has_the_versions_of_the_workspace() {
-    let workspace = fs::read_to_string(root().join("Cargo.toml")).unwrap();
-    let page = fs::read_to_string(root().join("amqp-client/guide/observing.md")).unwrap();
-    let (_, recipe) = page.split_once("\n## Traces\n").unwrap();
-    let dependencies = blocks(recipe, "toml")[0];
+/// The version that a manifest requires of a crate, with a dot after each number.
+fn version(manifest: &str, name: &str) -> Option<String> {
+    let start = format!("{name} = ");
+    let line = manifest.lines().find(|line| line.starts_with(&start))?;
+    Some(format!("{}.", line.split('"').nth(1)?))
+}
 
-    let imports = recipe.lines().filter_map(|line| line.strip_prefix("use "));
-    let crates = imports.filter_map(|import| import.split("::").next());
-    let crates: Vec<_> = crates.filter(|name| *name != "amqp_client").collect();
-    assert!(crates.len() >= 5, "only {crates:?} are found");
-    for name in crates {
-        let names = [name.to_owned(), name.replace('_', "-")];
-        let name = names.iter().find(|name| series(&workspace, name).is_some());
-        let name = name.expect("the workspace has each crate of the recipe");
-        assert_eq!(
-            series(dependencies, name),
-            series(&workspace, name),
-            "{name}"
-        );
+/// The programs of these pages are tested with the versions of the workspace.
+#[test]
+fn the_recipes_list_their_crates_with_the_versions_of_the_workspace() {
+    let workspace = fs::read_to_string(root().join("Cargo.toml")).unwrap();
+    for page in ["observing", "production"] {
+        let page = fs::read_to_string(root().join(format!("amqp-client/guide/{page}.md"))).unwrap();
+        let dependencies = blocks(&page, "toml")[0];
+
+        let imports = page.lines().filter_map(|line| line.strip_prefix("use "));
+        let mut crates: Vec<_> = imports.filter_map(|path| path.split("::").next()).collect();
+        crates.retain(|name| !["amqp_client", "std"].contains(name));
+        assert!(crates.len() >= 5, "only {crates:?} are found");
+        for name in crates {
+            let names = [name.to_owned(), name.replace('_', "-")];
+            let name = names
+                .iter()
+                .find(|name| version(&workspace, name).is_some());
+            let name = name.expect("the workspace has each crate of the recipe");
+            let listed = version(dependencies, name).expect(name);
+            assert!(
+                version(&workspace, name).unwrap().starts_with(&listed),
+                "{name}"
+            );
+        }
     }
 }

@@ -11,21 +11,6 @@ use pulldown_cmark::{
 use crate::{markdown_files, root, rust_files};
 
 const GUIDE: &str = "amqp-client/guide";
-const EXAMPLES: &str = "amqp-client/examples/src/bin";
-
-/// The text of an example as a page quotes it, without the calls that only this repository needs.
-fn example(path: &Path) -> String {
-    let text = fs::read_to_string(path).unwrap();
-    let lines = text.split_inclusive('\n');
-    lines
-        .filter(|line| !line.contains("amqp_examples::"))
-        .collect()
-}
-
-fn examples() -> impl Iterator<Item = String> {
-    let paths = crate::files(&root().join(EXAMPLES)).into_iter();
-    paths.map(|path| example(&path))
-}
 
 /// rustdoc uses these anchors itself, and gives a heading with such a name another one.
 const RUSTDOC_ANCHORS: [&str; 6] = ["fields", "help", "layout", "search", "settings", "variants"];
@@ -139,7 +124,9 @@ impl Page {
             "" => "a block without a language",
             "rust" if code.lines().any(is_hidden) => "a line that only rustdoc hides",
             "rust" if self.is_in_guide() && !code.contains("fn main(") => "no whole program",
-            "rust,ignore" if examples().any(|example| example.contains(code)) => return None,
+            "rust,ignore" if crate::guide::examples().any(|example| example.contains(code)) => {
+                return None;
+            }
             _ if language.starts_with("rust,") => "a block that the doc tests may not run",
             _ => return None,
         };
@@ -234,28 +221,6 @@ fn each_fault_of_a_page_is_found() {
             matches!(&found[..], [it] if it.starts_with(fault)),
             "{text:?}: {found:?}"
         );
-    }
-}
-
-#[test]
-fn the_page_for_production_has_the_whole_example() {
-    let page = Page::read(&root().join(GUIDE).join("production.md"));
-    let blocks = |language: &'static str| {
-        let blocks = page.blocks.iter().filter(move |block| block.0 == language);
-        blocks.map(|block| block.1.as_str())
-    };
-    let program = blocks("rust,ignore").collect::<Vec<_>>().join("\n");
-    let example = example(&root().join(EXAMPLES).join("production.rs"));
-    assert_eq!(example.split_once("\n\n").unwrap().1, program);
-
-    // The example is tested with the workspace's versions.
-    let workspace = fs::read_to_string(root().join("Cargo.toml")).unwrap();
-    let dependencies = blocks("toml").flat_map(str::lines);
-    for line in dependencies.filter(|line| line.contains('=') && !line.contains("git =")) {
-        let name = format!("\n{} = ", line.split(' ').next().unwrap());
-        let version = |text: &str| text.split('"').nth(1).unwrap().to_owned() + ".";
-        let tested = version(workspace.split_once(&name).unwrap().1);
-        assert!(tested.starts_with(&version(line)), "{line}");
     }
 }
 
