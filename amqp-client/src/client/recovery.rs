@@ -23,6 +23,9 @@ use super::session::mistakes::is_mistake;
 use super::topology::plan::{SILENT_QUEUE, SLOW_ANSWER};
 use crate::error::Error;
 
+/// The least time that the last attempt of the first connect gets, unless the limit is short.
+const TIME_FOR_LAST_ATTEMPT: Duration = Duration::from_secs(1);
+
 /// Opens the first connection. Retries for as long as [`ClientOptions::first_connect`] allows.
 ///
 /// # Errors
@@ -41,13 +44,29 @@ pub(super) async fn connect_first(options: &ClientOptions) -> Result<Link, Error
             Ok(Err(error)) => error,
             Err(_) => return Err(Error::no_connection(limit, last)),
         };
-        let delay = backoff.next();
-        if is_mistake(&error) || Instant::now() + delay >= until {
+        if is_mistake(&error) {
             return Err(error);
+        }
+        let delay = backoff.next();
+        if Instant::now() + delay >= until {
+            return last_attempt(options, until).await.unwrap_or(Err(error));
         }
         let error: Arc<Error> = last.insert(Arc::new(error)).clone();
         report_and_wait(options, error, delay).await;
     }
+}
+
+/// Tries once more shortly before `until`, at a random time so that clients do not come in step.
+/// Returns `None` if that time has passed, or if the attempt has not ended by `until`.
+async fn last_attempt(options: &ClientOptions, until: Instant) -> Option<Result<Link, Error>> {
+    let least = TIME_FOR_LAST_ATTEMPT.min(options.first_connect / 10);
+    let begin = until - least.mul_f64(1.0 + fastrand::f64());
+    if begin <= Instant::now() {
+        return None;
+    }
+    tokio::time::sleep_until(begin).await;
+    let attempt = options.attempt(options.next_addresses());
+    timeout_at(until, attempt).await.ok()
 }
 
 async fn report_and_wait(options: &ClientOptions, error: Arc<Error>, retry_in: Duration) {

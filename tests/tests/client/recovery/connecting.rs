@@ -321,3 +321,57 @@ async fn no_time_for_the_first_connection_means_one_attempt() {
     Client::connect(options).await.unwrap();
     assert_eq!(cut.times_applied(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_first_connect_makes_its_last_attempt_shortly_before_the_limit() {
+    let ms = Duration::from_millis;
+    // The limit, the longest delay, and the earliest start of the last attempt.
+    for (limit, longest, earliest) in [
+        (ms(60_000), ms(10_000), ms(58_000)),
+        (ms(60_000), ms(300_000), ms(58_000)),
+        (ms(5_000), ms(10_000), ms(4_000)),
+    ] {
+        let mut last_attempts = HashSet::new();
+        for _ in 0..50 {
+            let (options, attempts) = failing();
+            let options = options.first_connect(limit).backoff(longest / 10, longest);
+            let began = Instant::now();
+            Client::connect(options).await.unwrap_err();
+            assert!(began.elapsed() <= limit);
+            let last = *attempts.lock().unwrap().last().unwrap() - began;
+            assert!(last >= earliest, "{last:?} of {limit:?}");
+            last_attempts.insert(last);
+        }
+        assert!(last_attempts.len() > 25, "in step: {last_attempts:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_attempt_can_connect_and_its_silence_hides_no_error() {
+    let limit = Duration::from_secs(60);
+    // This delay practically always passes the limit.
+    let year = Duration::from_secs(365 * 24 * 3600);
+    for is_answered in [true, false] {
+        let broker = Arc::new(Broker::start().await.unwrap());
+        let began = Instant::now();
+        let open = move |options| {
+            let broker = broker.clone();
+            async move {
+                if began.elapsed() < limit / 2 {
+                    return Err(Error::other("no broker"));
+                }
+                if !is_answered {
+                    std::future::pending::<()>().await;
+                }
+                let (near, far) = tokio::io::duplex(1 << 16);
+                broker.serve(far);
+                Connection::open_over(near, options).await
+            }
+        };
+        let options = ClientOptions::new(ConnectOptions::new()).open_with(open);
+        let connected = Client::connect(options.backoff(year, year)).await;
+        let error = connected.err().map(|error| error.to_string());
+        assert_eq!(error.as_deref(), (!is_answered).then_some("no broker"));
+        assert_eq!(began.elapsed() == limit, !is_answered);
+    }
+}
