@@ -28,6 +28,15 @@ pub(in crate::client) struct PublishState {
     pub(in crate::client) warnings: Warnings,
 }
 
+/// How the client reads the `reply_to` of a message.
+#[derive(Clone, Copy)]
+pub(in crate::client) enum ReplyTo {
+    /// The application has set the address, so it can be the local name of a server-named queue.
+    MayBeLocal,
+    /// The message is a copy of a delivery, whose address is a name at the broker.
+    AsReceived,
+}
+
 impl PublishState {
     /// Whether the message may skip [`ready_to_send`](Self::ready_to_send).
     #[inline]
@@ -42,6 +51,7 @@ impl PublishState {
         &self,
         channel: &PublishChannel<C>,
         publication: &Publication,
+        reply_to: ReplyTo,
         until: Option<Instant>,
     ) -> Result<Publication, NotSentReason> {
         channel.note_exchange(&publication.exchange);
@@ -52,8 +62,21 @@ impl PublishState {
         let has_room = Box::pin(timeout_at(until, channel.low_disk.ended())).await;
         has_room.map_err(|_| NotSentReason::Blocked)?;
         Box::pin(self.repaired(publication, until)).await?;
-        let renamed: Option<Publication> = self.topology.rename(publication.clone());
-        renamed.ok_or(NotSentReason::Disconnected)
+        self.with_reply_address(publication, reply_to)
+            .ok_or(NotSentReason::Disconnected)
+    }
+
+    /// Returns a copy whose `reply_to` is a name at the broker, or `None` if that server-named
+    /// queue is not restored.
+    pub(super) fn with_reply_address(
+        &self,
+        publication: &Publication,
+        reply_to: ReplyTo,
+    ) -> Option<Publication> {
+        match reply_to {
+            ReplyTo::MayBeLocal => self.topology.rename(publication.clone()),
+            ReplyTo::AsReceived => Some(publication.clone()),
+        }
     }
 
     /// Sends a copy of a message that gets no confirm.
@@ -62,8 +85,8 @@ impl PublishState {
         channel: &PublishChannel<Channel<M>>,
         publication: &Publication,
     ) -> Result<(), FailureReason> {
-        let copy = self.ready_to_send(channel, publication, None).await;
-        let copy: Publication = copy.map_err(FailureReason::NotSent)?;
+        let copy = self.ready_to_send(channel, publication, ReplyTo::MayBeLocal, None);
+        let copy: Publication = copy.await.map_err(FailureReason::NotSent)?;
         let sent = channel.publish_again(copy).await;
         sent.map(drop).map_err(|error| error.reason.into())
     }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 use super::accepted::Accepted;
 use crate::api::{self, Channel, Confirm, ConfirmChannel, Consume, Consumer};
 use crate::client::publish::failure::FailureReason;
-use crate::client::publish::state::PublishState;
+use crate::client::publish::state::{PublishState, ReplyTo};
 use crate::client::session::pool::{Pool, PublishChannel};
 use crate::declare::QueueDeclare;
 use crate::error::{Error, UsageError};
@@ -97,7 +97,7 @@ impl RequestChannel {
         let reply = self.expect_reply(id);
         let reply: PendingReply<'r> =
             reply.ok_or_else(|| client.why_no_channel(self.why_ended()))?;
-        let copy = client.ready_to_send(&self.channel, request, Some(until));
+        let copy = client.ready_to_send(&self.channel, request, ReplyTo::MayBeLocal, Some(until));
         let mut copy: Publication = copy.await.map_err(FailureReason::NotSent)?;
         copy.message = copy
             .message

@@ -377,7 +377,7 @@ impl Worker {
             let (stopped, running) = mpsc::channel(1);
             let failures = Arc::new(Failures {
                 client: client.clone(),
-                publisher: client.publisher.clone().on_second_connection(),
+                publisher: client.publisher.clone().for_failed_messages(),
                 detour: (broker.keeps_dead_letters && !drops_head)
                     .then(|| Detour::new(&handling.queue)),
                 queue: handling.queue,

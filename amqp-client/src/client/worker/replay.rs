@@ -52,7 +52,7 @@ pub(in crate::client) fn replay_parked<'a>(
             .on_connection(Route::SecondConnection, check_write_right)
             .await?;
         let replay = &Replay {
-            publisher: publisher.on_second_connection(),
+            publisher: publisher.for_failed_messages(),
             queue,
             parked_queue: retry_queues::parked_name(queue),
             may_be_stream: is_stream == IsStream::Unknown,

@@ -33,6 +33,25 @@ async fn a_server_named_queue_has_its_new_name_everywhere() {
     assert_eq!(delivery.properties().reply_to, Some(new));
 }
 
+/// The caller's `mine` is another queue than the local name of the worker's client.
+#[tokio::test]
+async fn a_failed_message_keeps_its_reply_address_through_retry_and_replay() {
+    let (broker, client) = stage().await;
+    let own = Topology::new().server_named_queue("mine", QueueDeclare::new("").exclusive());
+    client.declare(own).await.unwrap();
+    let caller = connect(options(broker.address())).await.publisher();
+    let request = Message::new("tea").reply_to("mine");
+    caller.publish("", "work", request).await.unwrap();
+
+    let worker = client.worker("work").retries(1, Duration::from_millis(1));
+    let stop = async { drop(broker.queue("work.parked").wait_for(1).await.unwrap()) };
+    worker.run(async |_| Err("down"), stop).await.unwrap();
+    assert_eq!(client.replay_parked("work").await.unwrap(), 1);
+
+    let replayed = client.get("work").await.unwrap().unwrap();
+    assert_eq!(replayed.properties().reply_to, Some(short!("mine")));
+}
+
 #[tokio::test]
 async fn a_server_named_queue_that_outlives_its_connection_keeps_its_name() {
     let (broker, client) = stage().await;

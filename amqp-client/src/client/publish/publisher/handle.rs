@@ -8,7 +8,7 @@ use amqp_codec::Value;
 use super::options::{Options, OwnLane};
 use super::queue::Queue;
 use super::unroutable::Unroutable;
-use crate::client::publish::state::PublishState;
+use crate::client::publish::state::{PublishState, ReplyTo};
 use crate::client::session::connections::Route;
 use crate::config::NEVER;
 use crate::message::Publication;
@@ -88,8 +88,12 @@ impl Publisher {
     }
 
     /// Publishes on the second connection, so that an alarm does not block the consumers.
-    pub(in crate::client) fn on_second_connection(self) -> Self {
-        self.with(|options| options.route = Route::SecondConnection)
+    /// Returns the publisher that moves a worker's failed messages, or replays them.
+    pub(in crate::client) fn for_failed_messages(self) -> Self {
+        self.with(|options| {
+            options.route = Route::SecondConnection;
+            options.reply_to = ReplyTo::AsReceived;
+        })
     }
 
     /// Returns the publisher that sends one batch of this one.

@@ -10,7 +10,7 @@ use amqp_codec::ShortStr;
 use super::unroutable::OnUnroutable;
 use crate::client::publish::decision::Policy;
 use crate::client::publish::prepare::Defaults;
-use crate::client::publish::state::PublishState;
+use crate::client::publish::state::{PublishState, ReplyTo};
 use crate::client::session::connections::Route;
 use crate::client::session::lazy::Opened;
 use crate::client::session::pool::{Lease, Pool, StreamId};
@@ -27,6 +27,7 @@ pub(in crate::client) struct Options {
     pub(super) policy: Policy,
     pub(super) confirm: ConfirmOptions,
     pub(super) route: Route<'static>,
+    pub(super) reply_to: ReplyTo,
     /// False if the application has set its own limit of attempts.
     pub(super) limits_copies: bool,
     pub(super) mark_duplicates: bool,
@@ -66,6 +67,7 @@ impl Options {
                 .timeout(DEFAULT_DEADLINE)
                 .wait(DEFAULT_DEADLINE),
             route: Route::Publishing,
+            reply_to: ReplyTo::MayBeLocal,
             limits_copies: true,
             mark_duplicates: false,
             new_channel_after_nack: false,

@@ -239,7 +239,7 @@ impl Publish {
         if Instant::now() >= until {
             return Err(no_room());
         }
-        let copy = client.ready_to_send(lease, self.publication(), Some(until));
+        let copy = client.ready_to_send(lease, self.publication(), options.reply_to, Some(until));
         let mut copy: Publication = copy.await.map_err(FailureReason::NotSent)?;
         if options.mark_duplicates && self.attempts.history.may_have_left_a_copy() {
             copy.message = copy.message.header(POSSIBLE_DUPLICATE, true);
@@ -394,7 +394,10 @@ impl Publish {
     /// that the broker never got does, unless it lacks something that the others do not need.
     pub(super) fn keeps_its_place(&self) -> bool {
         let (client, options) = (&self.client, &self.options);
-        let has_reply_queue = || client.topology.rename(self.publication().clone()).is_some();
+        let has_reply_queue = || {
+            let copy = client.with_reply_address(self.publication(), options.reply_to);
+            copy.is_some()
+        };
         options.own_lane.is_some() || !self.attempts.was_sent() && has_reply_queue()
     }
 
