@@ -42,6 +42,7 @@ impl ErrorClass {
             },
             Reason::ArgumentDiffers(_)
             | Reason::NoStream
+            | Reason::NoReplyConsumer
             | Reason::NoTransientQueues
             | Reason::FeatureDisabled
             | Reason::TooManyConnections

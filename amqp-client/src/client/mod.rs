@@ -149,7 +149,7 @@ pub use topology::undeclared::TopologyError;
 pub use worker::Worker;
 pub use worker::failure::HandlerError;
 
-use crate::api::{Connection, Consume};
+use crate::api::{Connection, Consume, DIRECT_REPLY_TO};
 use crate::boxed::{Boxed, SyncBoxed};
 use crate::error::Error;
 use options::Link;
@@ -346,7 +346,8 @@ impl Client {
         self.publisher.clone()
     }
 
-    /// Consumes from a queue, now and after each reconnect.
+    /// Consumes from a queue, now and after each reconnect. For direct reply-to, use a
+    /// [`requester`](Self::requester) instead.
     ///
     /// # In a cluster
     /// The guide has the [main problems](crate::guide::clusters#what-the-client-cannot-fix). These
@@ -366,6 +367,12 @@ impl Client {
     /// # Cancel safety
     /// Dropping the future cancels the consumer. With `no_ack`, that can [lose messages](ClientEvent::MessagesLost).
     pub async fn consume(&self, consume: Consume) -> Result<Subscription, Error> {
+        if consume.method.queue == DIRECT_REPLY_TO {
+            tracing::warn!(
+                "a subscription gets no direct replies, because no publisher shares its channel: \
+                 use Client::requester"
+            );
+        }
         Subscription::start(self.handle.clone(), self.parts.consume.clone(), consume).await
     }
 

@@ -12,6 +12,9 @@ use super::reply_text;
 use super::text::{BROKER_SAYS, Chain, OneLine, short_text};
 use crate::message::Publication;
 
+const NO_REPLY_CONSUMER: &str = " (direct reply-to needs its consumer on the same channel: use one \
+    Channel for both, or Client::requester)";
+
 /// A protocol violation by the peer. The client closes the channel with [`Violation::code`]. If the violation is not
 /// confined to a channel, the client closes the connection instead.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
@@ -304,6 +307,14 @@ impl Closed {
         reply_text::without_code(&self.text.to_string_lossy()).to_owned()
     }
 
+    /// What to add to a reply text that would mislead.
+    fn hint(&self) -> &'static str {
+        match self.reason == Reason::NoReplyConsumer {
+            true => NO_REPLY_CONSUMER,
+            false => "",
+        }
+    }
+
     /// Whether basic.publish is the method that failed.
     pub(crate) fn is_about_a_publish(&self) -> bool {
         self.initiator == Initiator::Server && self.method == Some(MethodId::BASIC_PUBLISH)
@@ -349,6 +360,7 @@ impl fmt::Display for Closed {
             _ if self.code == ReplyCode(0) && self.text.is_empty() => {}
             _ => write!(f, ": {} {}", self.code, OneLine(&self.text))?,
         }
+        f.write_str(self.hint())?;
         match (&self.method, &self.cause) {
             (Some(method), _) => write!(f, " (at {method})"),
             // If the initiator is the library, the cause is omitted because `text` already describes it.
@@ -366,7 +378,7 @@ impl fmt::Display for BrokerText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Some(closed) if closed.initiator == Initiator::Server && !closed.text.is_empty() => {
-                write!(f, "{BROKER_SAYS}{}", OneLine(&closed.text))
+                write!(f, "{BROKER_SAYS}{}{}", OneLine(&closed.text), closed.hint())
             }
             Some(_) | None => Ok(()),
         }

@@ -26,6 +26,8 @@ pub(crate) enum Reason {
     ArgumentDiffers(Box<str>),
     /// A consumer has named an offset, but its queue is no stream.
     NoStream,
+    /// A message asks for a direct reply on a channel that does not consume such replies.
+    NoReplyConsumer,
     /// The broker refuses all queues that are neither durable nor exclusive.
     NoTransientQueues,
     /// Another feature is deprecated or not enabled.

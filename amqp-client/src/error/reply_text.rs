@@ -65,6 +65,9 @@ fn reason(code: ReplyCode, text: &str) -> Reason {
         ReplyCode::PRECONDITION_FAILED if starts("invalid arg 'x-stream-offset'") => {
             Reason::NoStream
         }
+        ReplyCode::PRECONDITION_FAILED if starts("fast reply consumer does not exist") => {
+            Reason::NoReplyConsumer
+        }
         ReplyCode::PRECONDITION_FAILED => differing_argument(text).unwrap_or(Reason::Other),
 
         ReplyCode::INTERNAL_ERROR if starts("Feature `transient_nonexcl_queues`") => {

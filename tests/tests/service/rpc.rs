@@ -325,3 +325,69 @@ async fn replies_without_a_correlation_id_cause_one_warning_a_minute() {
         assert_eq!(log.count(WARNING), warnings, "{}", log.text());
     }
 }
+
+/// Lets a server answer these requests with the correlation id `own`. Returns the ids of the
+/// replies in the queue `replies`.
+async fn reply_ids(requests: impl IntoIterator<Item = Message>, replies: &str) -> Vec<String> {
+    let (broker, client) = stage().await;
+    broker.queue(replies).declare();
+    for request in requests {
+        let publisher = client.publisher();
+        publisher.publish("", "work", request).await.unwrap();
+    }
+    let answer = async |_| Ok::<_, String>(message("reply").correlation_id("own"));
+    let stop = async { broker.queue("work").wait_until_empty().await.unwrap() };
+    let server = client.server("work").concurrency(1);
+    soon("the server", server.run(answer, stop)).await.unwrap();
+
+    let replies = broker.queue(replies).messages();
+    let ids = replies
+        .iter()
+        .map(|reply| reply.properties().correlation_id);
+    ids.map(|id| id.unwrap().to_string()).collect()
+}
+
+#[tokio::test]
+async fn a_handlers_correlation_id_stays_unless_the_request_has_one() {
+    let request = || message("").reply_to("replies");
+    let requests = [
+        request(),
+        request().correlation_id(""),
+        request().correlation_id("given"),
+    ];
+    assert_eq!(
+        reply_ids(requests, "replies").await,
+        ["own", "own", "given"]
+    );
+}
+
+#[tokio::test]
+async fn a_reply_address_in_springs_form_causes_one_warning() {
+    // The address, the number of warnings, and the replies that a queue `team/replies` gets.
+    for (address, warnings, replies) in [
+        ("amq.direct/key", 1, 0),
+        ("team/replies", 1, 3),
+        ("gone", 0, 0),
+        ("amq.rabbitmq.reply-to.g1h2/AA==", 0, 0),
+    ] {
+        let log = Log::of_this_thread(Level::WARN);
+        let requests = vec![message("").reply_to(address); 3];
+        let ids = reply_ids(requests, "team/replies").await;
+        assert_eq!(ids.len(), replies, "{address}");
+        assert_eq!(log.count("exchange/key"), warnings, "{address}");
+    }
+}
+
+#[tokio::test]
+async fn direct_reply_to_beside_a_subscription_names_the_requester() {
+    let log = Log::of_this_thread(Level::WARN);
+    let (_broker, client) = stage().await;
+    let _replies = client.consume(Consume::direct_reply_to()).await.unwrap();
+    assert_eq!(log.count("Client::requester"), 1, "{}", log.text());
+
+    let request = message("1").reply_to(amqp_client::DIRECT_REPLY_TO);
+    let failure = client.publisher().publish("", "work", request).await;
+    let text = format!("{:#}", failure.unwrap_err());
+    assert!(text.contains("on the same channel"), "{text}");
+    assert_eq!(text.matches("Client::requester").count(), 1, "{text}");
+}

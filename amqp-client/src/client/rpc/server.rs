@@ -2,13 +2,16 @@
 
 use std::fmt::Display;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use amqp_codec::ReplyCode;
+use amqp_codec::content::Property;
+use amqp_codec::{ReplyCode, ShortStr};
 use tracing::Instrument;
 
 use super::requester::REQUEST_FAILED;
 use crate::api::Consume;
+use crate::api::DIRECT_REPLY_TO;
 use crate::client::broker_errors::is_down_or_silent;
 use crate::client::consume::delivery::Delivery;
 use crate::client::publish::failure::FailureReason;
@@ -22,7 +25,7 @@ use crate::client::worker::state::WorkerState;
 use crate::client::worker::stop::start_unless_stopped;
 use crate::client::worker::waiting_room::Door;
 use crate::declare::QueueDeclare;
-use crate::error::{Chain, Error, UsageError};
+use crate::error::{Chain, Error, OneLine, UsageError};
 use crate::message::Message;
 use crate::mutex::Mutex;
 
@@ -145,6 +148,7 @@ impl Server {
             client: client.clone(),
             queue: handling.queue,
             obstacle: Mutex::new(None),
+            has_warned_of_slash: AtomicBool::new(false),
         });
         let answer = Arc::new(answer);
         let handle = move |request: Delivery| {
@@ -180,6 +184,25 @@ struct Replies {
     queue: String,
     /// Held from a forbidden reply until the next one that is published.
     obstacle: Mutex<Option<Obstacle>>,
+    has_warned_of_slash: AtomicBool,
+}
+
+impl Replies {
+    /// Only warns, because the name of a queue can have a slash too.
+    fn warn_once_of_slash(&self, reply_to: &ShortStr<'_>) {
+        let address = reply_to.as_bytes();
+        if address.contains(&b'/')
+            && !address.starts_with(DIRECT_REPLY_TO.as_bytes())
+            && !self.has_warned_of_slash.swap(true, Ordering::Relaxed)
+        {
+            tracing::warn!(
+                queue = ?self.queue,
+                reply_to = %OneLine(reply_to),
+                "the server takes this reply address as the name of a queue: if it is Spring's \
+                 exchange/key, the replies are lost"
+            );
+        }
+    }
 }
 
 async fn reply<H, F, E>(
@@ -199,8 +222,12 @@ async fn reply<H, F, E>(
     if let Some(reply_to) = &properties.reply_to
         && !request.was_requeued()
     {
+        replies.warn_once_of_slash(reply_to);
         let publish = |reply: Message| {
+            let has_own_id = reply.encoded_properties().has(Property::CorrelationId);
             let reply = match &properties.correlation_id {
+                // rabbot sends an empty id, and expects its message id, which the handler can set.
+                Some(id) if id.is_empty() && has_own_id => reply,
                 Some(id) => reply.correlation_id(id),
                 None => reply,
             };
