@@ -552,6 +552,9 @@ impl Client {
     /// those that it holds. It then cancels the consumers, and requeues the unread deliveries. With
     /// `no_ack`, unread deliveries are lost. Last, it waits for the confirms and commits in flight.
     ///
+    /// So settle your own delivery first, also if you call this method in a handler. Otherwise the
+    /// call waits for its deadline, and logs a warning.
+    ///
     /// `Ok` does not prove that the last acks have arrived. They can be lost with an earlier
     /// connection, or [in a busy quorum queue](crate::guide::channels#the-pause-for-quorum-queues).
     /// The broker then redelivers their messages.
@@ -606,7 +609,14 @@ impl Client {
                 }
             };
             // A timeout is not an error, because the broker redelivers the unsettled messages.
-            let _ = timeout(connections.options.close_deadline(), settled).await;
+            let waited = timeout(connections.options.close_deadline(), settled).await;
+            if waited.is_err() {
+                tracing::warn!(
+                    "close has waited in vain for a consumer, so messages may be redelivered: \
+                     either the broker is silent, or a delivery is still held. Settle each \
+                     delivery before you call close, also in a handler"
+                );
+            }
             // Stores the connections, so that other calls of `close` also wait until they have closed.
             let mut closing = connections.closing.lock().await;
             let [main, second, spare] = connections.close();

@@ -146,6 +146,27 @@ async fn a_worker_that_still_declares_its_queues_stops_in_time() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_close_in_a_handler_warns_if_it_has_waited_for_that_handler() {
+    for (acks_first, seconds, warnings) in [(true, 0, 0), (false, 5, 1)] {
+        let log = amqp_tests::Log::of_this_thread(tracing::Level::WARN);
+        let (broker, client) = pod(|options| options).await;
+        broker.queue("work").put("last");
+        let worker = client.worker("work");
+        let close = move |job: Arc<Delivery>| {
+            if acks_first {
+                job.ack();
+            }
+            let client = client.clone();
+            async move { client.close().await }
+        };
+        let start = Instant::now();
+        worker.run(close, std::future::pending()).await.unwrap();
+        assert_eq!(seconds_since(start), seconds);
+        assert_eq!(log.count("before you call close"), warnings);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_close_waits_once_for_all_subscriptions_and_not_for_a_declaration() {
     for (count, seconds) in [(0, 5), (3, 5 + 5)] {
         let (broker, client) = pod(ClientOptions::separate_connections).await;
