@@ -471,6 +471,8 @@ impl Delivery {
     ///
     /// # Errors
     /// The body is not JSON, is in another encoding such as UTF-16, or does not match the type `T`.
+    /// This method does not decompress. If the body is not UTF-8, the error names its
+    /// `content_encoding`, such as gzip.
     pub fn json<'a, T: serde::Deserialize<'a>>(&'a self) -> Result<T, serde_json::Error> {
         // JSON begins with an ASCII character and never contains a zero byte, so the zeros tell the encoding.
         let encoding = match self.body() {
@@ -479,10 +481,31 @@ impl Delivery {
             [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] => "UTF-16",
             [b'\t'..=b'{', 0, 0, 0, ..] | [0, 0, 0, b'\t'..=b'{', 0, 0, ..] => "UTF-32",
             [b'\t'..=b'{', 0, ..] | [0, b'\t'..=b'{', ..] => "UTF-16",
-            json => return serde_json::from_slice(json),
+            json => {
+                return serde_json::from_slice(json).map_err(|error| self.name_encoding(error));
+            }
         };
         Err(serde::de::Error::custom(format_args!(
             "the body seems to be in {encoding}: the publisher must encode JSON as UTF-8"
         )))
+    }
+
+    /// Adds the likely cause to the error for a body that is not UTF-8.
+    fn name_encoding(&self, error: serde_json::Error) -> serde_json::Error {
+        const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
+
+        if std::str::from_utf8(self.body()).is_ok() {
+            return error;
+        }
+        let label = self.properties().content_encoding.unwrap_or_default();
+        let label = label.to_string_lossy();
+        let encoding = match &*label.to_ascii_lowercase() {
+            "" | "utf-8" | "utf8" if self.body().starts_with(GZIP_MAGIC) => "gzip",
+            "" | "utf-8" | "utf8" => return error,
+            _ => &label,
+        };
+        serde::de::Error::custom(format_args!(
+            "the body has the encoding {encoding:?}, so decode it first: {error}"
+        ))
     }
 }

@@ -437,3 +437,27 @@ async fn close_waits_for_a_delivery_that_came_before_the_client_was_ready() {
     assert_eq!((work.ready(), work.unacked()), (0, 0));
     late.await.unwrap();
 }
+
+#[test]
+fn json_names_the_content_encoding_of_a_body_that_is_no_text() {
+    const GZIP: &[u8] = b"\x1f\x8b\x08\0\0\0";
+    let read = |body: &'static [u8], label| {
+        built(Message::new(body).content_encoding(label)).json::<Vec<String>>()
+    };
+    for (body, label, named) in [
+        (GZIP, "gzip", "gzip"),
+        (GZIP, "", "gzip"),
+        (GZIP, "UTF-8", "gzip"),
+        (b"x\x9c\xab\xae", "deflate", "deflate"),
+        (b"[\"caf\xe9\"]", "ISO-8859-1", "ISO-8859-1"),
+        (b"\xff", "a\x1b\n", "a\\u{1b}\\n"),
+    ] {
+        let error = read(body, label).unwrap_err().to_string();
+        assert!(error.contains(&format!("encoding \"{named}\"")), "{error}");
+    }
+
+    // A wrong label changes nothing for a body in UTF-8, and neither does the label UTF-8.
+    assert!(read(b"[]", "gzip").is_ok());
+    assert!(read(b"[", "gzip").unwrap_err().is_eof());
+    assert!(read(b"\xff", "UTF-8").unwrap_err().is_syntax());
+}
