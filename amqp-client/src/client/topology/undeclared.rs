@@ -1,6 +1,9 @@
 //! The errors that can occur while a topology is declared.
 
+use std::collections::HashSet;
 use std::sync::Arc;
+
+use amqp_codec::ReplyCode;
 
 use super::description::Item;
 use crate::client::event::NotDeclared;
@@ -10,12 +13,13 @@ use crate::error::{Chain, Error, ErrorKind};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TopologyError {
-    /// These parts could not be declared. The other parts are declared.
-    #[error("{}", list(.0))]
+    /// These parts could not be declared. The other parts are declared. If an exchange or queue is
+    /// missing or forbidden, the text names only the first part that has failed because of it.
+    #[error("{}", list(.0, |part| Chain(part).to_string()))]
     Parts(Vec<NotDeclared>),
     /// The client is closed, the client did not connect in time, or the broker has refused a part by closing the
     /// connection. For example, RabbitMQ does that since 4.3 for a queue that is neither durable
-    /// nor exclusive. The text then names all parts that have failed. Other parts may be declared.
+    /// nor exclusive. The text then has the causes of all failures. Other parts may be declared.
     #[error(transparent)]
     Connection(Error),
 }
@@ -39,8 +43,7 @@ impl TopologyError {
         let fatal = (parts.iter()).find(|part| part.error.kind() == ErrorKind::ConnectionClosed);
         match fatal.and_then(|part| part.error.closed()) {
             Some(closed) => {
-                let texts: Vec<_> = parts.iter().map(NotDeclared::to_string).collect();
-                let error = Error::closed_because(texts.join("; "), closed);
+                let error = Error::closed_because(list(&parts, NotDeclared::to_string), closed);
                 Some(TopologyError::Connection(error))
             }
             None => (!parts.is_empty()).then_some(TopologyError::Parts(parts)),
@@ -52,9 +55,27 @@ pub(super) fn unnamed_queue_error() -> Error {
     Error::other("the server-named queue is not declared")
 }
 
-fn list(failures: &[NotDeclared]) -> String {
-    // An error has only one source, so the text has to contain all failures.
-    let failures = failures.iter().map(|failure| Chain(failure).to_string());
-    let failures: Vec<_> = failures.collect();
-    failures.join("; ")
+/// An error has only one source, so its text has to contain all causes.
+fn list(parts: &[NotDeclared], describe: fn(&NotDeclared) -> String) -> String {
+    let mut replies = HashSet::new();
+    let has_new_cause = |part: &&NotDeclared| match part.error.closed() {
+        // These replies name their exchange or queue, and come again for each of its bindings.
+        Some(closed)
+            if matches!(
+                closed.code,
+                ReplyCode::NOT_FOUND | ReplyCode::ACCESS_REFUSED
+            ) =>
+        {
+            replies.insert(closed.text.clone())
+        }
+        Some(_) | None => true,
+    };
+    let mut texts: Vec<String> = parts.iter().filter(has_new_cause).map(describe).collect();
+
+    match parts.len() - texts.len() {
+        0 => {}
+        1 => texts.push("1 more part failed in the same way".to_owned()),
+        more => texts.push(format!("{more} more parts failed in the same way")),
+    }
+    texts.join("; ")
 }

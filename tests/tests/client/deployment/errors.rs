@@ -7,10 +7,12 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use amqp_broker::Broker;
-use amqp_client::client::{Client, ClientOptions, Transaction};
+use amqp_client::client::{Client, ClientOptions, TopologyError, Transaction};
 use amqp_client::config::{Tls, Verify};
 use amqp_client::error::{CommitError, Error, ErrorKind, HandshakeError, Operation};
-use amqp_client::{ConnectOptions, Connection, Consume, QueueDeclare, Topology};
+use amqp_client::{
+    Binding, ConnectOptions, Connection, Consume, ExchangeDeclare, QueueDeclare, Topology,
+};
 use amqp_codec::MethodId;
 use amqp_tests::address::private_host;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -291,4 +293,38 @@ async fn a_commit_that_had_no_effect_shows_the_reply() {
     );
     let all: String = format!("{error:#}");
     assert!(all.contains("404 NOT_FOUND - no exchange 'none'"), "{all}");
+}
+
+#[tokio::test]
+async fn a_topology_error_names_each_cause_once() {
+    let (broker, client) = stage().await;
+    let with_bindings = |topology: Topology, exchange: &str| {
+        let binding = |key: u32| Binding::queue("work").to(exchange).key(key.to_string());
+        (0..100).map(binding).fold(topology, Topology::binding)
+    };
+
+    let unknown_type = Topology::new().exchange(ExchangeDeclare::new("later", "x-unknown"));
+    let error = client.declare(with_bindings(unknown_type, "later")).await;
+    let text = format!("{:#}", error.unwrap_err());
+    assert!(text.contains("x-unknown") && text.len() < 1000, "{text}");
+
+    let two_missing = with_bindings(with_bindings(Topology::new(), "first"), "second");
+    let error = client.declare(two_missing).await.unwrap_err();
+    assert!(matches!(&error, TopologyError::Parts(parts) if parts.len() == 200));
+    let text = error.to_string();
+    assert!(text.contains("no exchange 'first'"), "{text}");
+    assert!(text.contains("no exchange 'second'"), "{text}");
+    assert!(
+        text.ends_with("; 198 more parts failed in the same way"),
+        "{text}"
+    );
+
+    // The default exchange takes no bindings (403).
+    let client = connect(crate::support::options(broker.address())).await;
+    let error = client.declare(with_bindings(Topology::new(), "")).await;
+    let text = error.unwrap_err().to_string();
+    assert!(
+        text.ends_with("; 99 more parts failed in the same way"),
+        "{text}"
+    );
 }
