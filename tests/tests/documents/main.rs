@@ -170,7 +170,7 @@ fn every_fact_has_a_test() {
         }
     }
     check(current);
-    let expected: BTreeSet<u32> = (1..=66).collect();
+    let expected: BTreeSet<u32> = (1..=67).collect();
     assert_eq!(numbers, expected);
 }
 

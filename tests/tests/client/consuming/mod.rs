@@ -2,6 +2,7 @@
 
 mod confirms_in_a_stall;
 mod contract;
+mod dead_letters;
 mod ending;
 mod failures;
 mod no_loss;
