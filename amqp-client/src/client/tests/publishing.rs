@@ -8,6 +8,7 @@ use super::stage::{Stage, at_each_point, open};
 use crate::Error;
 use crate::client::State;
 use crate::client::topology::key::Key;
+use crate::message::{Publication, Unsent};
 use crate::prelude::*;
 
 /// The exchange `orders` leads to the queue `work`.
@@ -100,4 +101,29 @@ fn a_channel_that_is_opened_beside_a_refusal_does_not_make_the_budget_zero() {
         assert!(subscription.is_ok(), "point {point}: {subscription:?}");
         Some(())
     });
+}
+
+/// Another thread can replace the connection between two publishes of one poll of a lane's task.
+#[test]
+fn the_publishes_of_one_poll_wake_each_of_their_connections() {
+    let stage = Stage::new();
+    let channels = [(); 2].map(|()| {
+        stage.run(async {
+            let connection = open(&stage.broker, ConnectOptions::new()).await.unwrap();
+            let channel = connection.open_channel().await.unwrap();
+            channel.confirm_select().await.unwrap()
+        })
+    });
+    stage.run_tasks();
+
+    let mut unwritten = None;
+    let _confirms = channels.each_ref().map(|channel| {
+        let publication = Publication::new("", "work", Message::new("tea")).unwrap();
+        let confirm = channel.try_send(&mut Unsent::new(publication), &mut unwritten);
+        confirm.expect("the channel has room")
+    });
+    drop(unwritten);
+    stage.run_tasks();
+
+    assert_eq!(stage.broker.queue("work").ready(), 2);
 }

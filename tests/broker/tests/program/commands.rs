@@ -55,13 +55,18 @@ async fn each_fault_of_a_publish_has_its_outcome() {
         assert_eq!(program.ask("queue.ready", orders()).await, ready, "{fault}");
     }
 
-    // These have no outcome, so the test waits for the confirm of the next message.
+    // These have no outcome, so the test waits for the confirm of the next message. That confirm is
+    // delayed, or it could overtake one that the broker sends from a timer.
     for (fault, ready) in [("lose", 1), ("hold", 2)] {
         let (mut program, channel) = shop().await;
         let keys = json!({"fault": fault, "often": "once"});
-        program.ask("on_publish", keys).await;
+        let first = program.ask("on_publish", keys).await;
         let message = Message::new("tea");
         let _confirm = channel.publish("", "orders", message).await.unwrap();
+        let applied = json!({"fault": first, "times": 1});
+        program.ask("fault.wait_until_applied", applied).await;
+        let delay = json!({"fault": "delay", "milliseconds": 80, "often": "once"});
+        program.ask("on_publish", delay).await;
         assert!(matches!(order(&channel).await, Outcome::Acked));
         assert_eq!(program.ask("queue.ready", orders()).await, ready, "{fault}");
         assert_eq!(channel.status().in_flight, 1, "{fault}");

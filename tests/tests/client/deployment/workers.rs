@@ -9,10 +9,11 @@ use amqp_broker::Broker;
 use amqp_client::QueueType::{Classic, Quorum, Stream};
 use amqp_client::client::{Client, Delivery, HandlerError, RequestFailure, Worker};
 use amqp_client::codec::{ReplyCode, Table};
-use amqp_client::{Binding, Consume, Message, QueueDeclare, Topology};
+use amqp_client::{Binding, Consume, Message, QueueDeclare, QueueOverflow, Topology};
 use amqp_tests::Version;
 use tokio::sync::Semaphore;
 
+use super::outages::{create, typed, with_work};
 use crate::consuming::queue::*;
 use crate::support::*;
 
@@ -254,6 +255,39 @@ async fn a_message_that_was_not_replayed_is_parked_anew_before_its_delivery_limi
         );
     }
     assert_eq!(broker.queue("work.parked").ready(), 1);
+}
+
+/// The replay fails in a round of four messages, of which each is one requeue from being dropped.
+#[tokio::test(start_paused = true)]
+async fn each_message_of_a_round_that_was_not_replayed_is_parked_anew() {
+    for knows_the_limit in [true, false] {
+        let (broker, client) = with_work(Classic).await;
+        let short = typed("short", Classic).max_length(4);
+        // Either the client holds that round back, or the broker nacks it.
+        match knows_the_limit {
+            true => client.declare(Topology::new().queue(short)).await.unwrap(),
+            false => create(&broker, short.overflow(QueueOverflow::RejectPublish)).await,
+        }
+        create(&broker, typed("short.parked", Quorum).delivery_limit(1)).await;
+        let mut held = Vec::new();
+        for number in 0..8 {
+            assert!(broker.queue("short.parked").put(number.to_string()));
+            held.push(client.get("short.parked").await.unwrap().unwrap());
+        }
+        for delivery in held {
+            delivery.requeue_as_failed();
+        }
+        broker.queue("short.parked").wait_for(8).await.unwrap();
+
+        let error = client.replay_parked("short").await.unwrap_err().to_string();
+
+        assert!(error.contains("after 4 messages"), "{error}");
+        let numbers = ["short", "short.parked"].map(|queue| {
+            let messages = broker.queue(queue).messages();
+            Vec::from_iter(messages.iter().map(|message| number(&message.to_body())))
+        });
+        assert_eq!(numbers, [[0, 1, 2, 3], [4, 5, 6, 7]], "{knows_the_limit}");
+    }
 }
 
 /// The first worker leaves a retry in a queue of format 1. The short retry of the last does not wait for a long one.

@@ -5,16 +5,19 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use amqp_broker::Permissions;
-use amqp_client::client::{ClientEvent, ClientOptions, FailureReason, NotSentReason};
+use amqp_client::client::{
+    ClientEvent, ClientOptions, FailureReason, NotSentReason, TopologyError,
+};
 use amqp_client::error::Error;
 use amqp_client::{ConnectOptions, Connection};
 use amqp_tests::Peer;
+use futures_util::future::join_all;
 use tokio::io::DuplexStream;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::*;
-use crate::scripted::{Servers, connected, ready, scripted};
+use crate::scripted::{RPC_DEADLINE, Servers, connected, ready, scripted};
 
 /// Options whose attempts all fail, and the times of the attempts.
 fn failing() -> (ClientOptions, Arc<Mutex<Vec<Instant>>>) {
@@ -222,6 +225,25 @@ async fn closing_ends_a_recovery_that_is_under_way() {
     };
     assert!(delivery.is_none());
     closed.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_declaration_in_an_outage_fails_at_its_own_deadline() {
+    let (client, peer, servers) = connected().await;
+    drop((peer, servers));
+    until("the outage", || !client.health().is_ready()).await;
+
+    let declare = async |start: Duration| {
+        tokio::time::sleep(start).await;
+        let began = Instant::now();
+        let declared = soon("the declaration", client.declare(durable("work"))).await;
+        let error = declared.unwrap_err();
+        assert!(matches!(error, TopologyError::Connection(_)), "{error}");
+        began.elapsed()
+    };
+    // Three calls overlap, and the last one begins after their end.
+    let starts = [0, 1, 2, 9].map(|quarters| RPC_DEADLINE / 4 * quarters);
+    assert_eq!(join_all(starts.map(declare)).await, [RPC_DEADLINE; 4]);
 }
 
 /// Without heartbeats nothing else would tell.
