@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use amqp_capture::{Event, Kind, Role};
+use amqp_capture::{Event, Kind, ProxyHeader, Role};
 use amqp_codec::{Limits, ProtocolHeader, RawFrame};
 use anstream::AutoStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -79,7 +79,10 @@ async fn listen(
             role,
             format,
             summary: summary.clone(),
-            started: false,
+            next: match role {
+                Role::Client => Next::ProxyHeader,
+                Role::Broker => Next::ProtocolHeader,
+            },
             received: Some(Vec::new()),
         });
         tokio::spawn(connect(client, address, broker.clone(), sides));
@@ -152,11 +155,13 @@ async fn relay(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, side: &mut Side)
         // A connection that is reset has ended too.
         let length = from.read(&mut buffer).await.unwrap_or(0);
         if length == 0 {
+            side.end();
             side.report(Kind::Closed);
             return to.shutdown().await;
         }
         side.received(&buffer[..length]);
-        to.write_all(&buffer[..length]).await?;
+        let written = to.write_all(&buffer[..length]).await;
+        written.inspect_err(|_| side.end())?;
     }
 }
 
@@ -166,10 +171,17 @@ struct Side {
     role: Role,
     format: Format,
     summary: Option<SharedSummary>,
-    /// Whether something was decoded. A protocol header can only come first.
-    started: bool,
+    next: Next,
     /// The start of a frame. `None` after bytes that are no frame.
     received: Option<Vec<u8>>,
+}
+
+/// What may come next in a stream. Each header is optional, and comes at most once.
+#[derive(PartialEq, Eq)]
+enum Next {
+    ProxyHeader,
+    ProtocolHeader,
+    Frame,
 }
 
 impl Side {
@@ -188,16 +200,32 @@ impl Side {
         }
     }
 
+    /// Reports the bytes that have waited in vain to become a PROXY header.
+    fn end(&mut self) {
+        if self.next == Next::ProxyHeader {
+            self.next = Next::ProtocolHeader;
+            self.received(&[]);
+        }
+    }
+
     /// Prints the whole frames, and leaves the rest.
     fn decode(&mut self, rest: &mut &[u8]) -> Result<(), amqp_codec::DecodeError> {
-        if !self.started && ProtocolHeader::is_prefix(rest) {
+        if self.next == Next::ProxyHeader {
+            match ProxyHeader::parse(rest) {
+                ProxyHeader::Absent => {}
+                ProxyHeader::Incomplete => return Ok(()),
+                ProxyHeader::Complete(length) => *rest = &rest[length..],
+            }
+            self.next = Next::ProtocolHeader;
+        }
+        if self.next == Next::ProtocolHeader && ProtocolHeader::is_prefix(rest) {
             let Some(header) = ProtocolHeader::parse(rest) else {
                 return Ok(());
             };
             self.report(Kind::ProtocolHeader(header));
             *rest = &rest[header.to_bytes().len()..];
         }
-        self.started = true;
+        self.next = Next::Frame;
         let limits: Limits = limits();
         while let Some((raw, length)) = RawFrame::parse(rest, &limits)? {
             raw.decode(&limits)?;

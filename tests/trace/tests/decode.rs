@@ -1,6 +1,8 @@
 //! Runs `amqp-decode` on recordings made here.
 #![allow(clippy::unwrap_used)]
 
+mod proxy_headers;
+
 use std::io::Write as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -172,4 +174,76 @@ fn prints_json() {
     let expected =
         serde_json::json!({"offset": 246, "channel": 0, "frame": "heartbeat", "fields": {}});
     assert_eq!(last, expected);
+}
+
+#[test]
+fn skips_a_proxy_header_and_counts_it_in_offsets() {
+    for header in proxy_headers::all() {
+        let start = header.len();
+        let stream = [header, recording()].concat();
+        let (output, ended) = decode(&stream, &["--reencode"]);
+        ended.unwrap();
+        let lines: Vec<_> = output.lines().collect();
+        assert_eq!(lines.len(), 8);
+        assert_eq!(
+            lines[0],
+            format!("offset {start}  protocol header AMQP 0-9-1")
+        );
+        assert_eq!(
+            lines[6],
+            format!("offset {}  channel 0  heartbeat", start + 246)
+        );
+
+        let (output, _) = decode(&stream, &["--json"]);
+        let objects = output
+            .lines()
+            .map(|line| line.parse::<serde_json::Value>().unwrap());
+        let offsets: Vec<_> = objects.map(|object| object["offset"].clone()).collect();
+        assert_eq!(
+            offsets,
+            [0, 8, 28, 111, 135, 192, 246].map(|offset| start + offset)
+        );
+    }
+}
+
+#[test]
+fn names_what_follows_a_proxy_header() {
+    for header in proxy_headers::short() {
+        assert_eq!(decode(&header, &[]), (String::new(), Ok(())));
+
+        let start = header.len();
+        let end = start + 7;
+        let second = format!("unknown frame type 80 at offset {start} (501 FRAME_ERROR)");
+        let cut = format!(
+            "the stream ends at offset {end} within the frame that begins at offset {start}"
+        );
+        for (rest, expected) in [
+            (proxy_headers::TLS_HELLO, "the stream is encrypted with TLS"),
+            (
+                b"AMQP\0\x01\0\0\0",
+                "the stream is AMQP 1.0, and only AMQP 0-9-1 can be decoded",
+            ),
+            (proxy_headers::LINE, &second),
+            (b"AMQP\0\0\x09", &cut),
+        ] {
+            assert_eq!(failure(&[&header, rest].concat(), &[]).1, expected);
+        }
+    }
+}
+
+#[test]
+fn a_malformed_proxy_header_is_an_invalid_frame() {
+    for stream in proxy_headers::malformed() {
+        let error = format!(
+            "unknown frame type {} at offset 0 (501 FRAME_ERROR)",
+            stream[0]
+        );
+        assert_eq!(failure(&stream, &[]), (String::new(), error));
+    }
+    for stream in [&b"P"[..], b"\r\n", b"PROXY "] {
+        let end = stream.len();
+        let error =
+            format!("the stream ends at offset {end} within the frame that begins at offset 0");
+        assert_eq!(failure(stream, &[]), (String::new(), error));
+    }
 }

@@ -1,7 +1,10 @@
 //! Runs `amqp-trace` between a client and a broker in memory.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use std::io::{BufRead, BufReader, Lines};
+mod proxy_headers;
+
+use std::io::{BufRead, BufReader, Lines, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::{Child, ChildStderr, Command, Stdio};
 
 use amqp_broker::Broker;
@@ -249,4 +252,89 @@ async fn a_uri_in_place_of_an_address_is_refused_and_not_shown() {
             .to_string()
             .contains("not a URI")
     );
+}
+
+const AMQP: &[u8] = b"AMQP\0\0\x09\x01\x08\0\0\0\0\0\0\xce";
+const AMQP_LINES: [&str; 2] = [r#"protocol-header version="0 0 9 1""#, "heartbeat"];
+
+enum Sender {
+    Client,
+    Broker,
+}
+
+/// Sends the parts through the proxy, and returns what it prints before the sender's close. Each
+/// part must arrive unchanged before the next one is sent, so the proxy cannot read two at once.
+fn relayed<'a>(sender: Sender, parts: impl IntoIterator<Item = &'a [u8]>) -> Vec<String> {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let (mut program, proxy, _log) =
+        listening(Command::new(PROXY).args([&address, "--listen", "127.0.0.1:0"]));
+    let client = TcpStream::connect(proxy).unwrap();
+    let (broker, _) = listener.accept().unwrap();
+    let (mut from, mut to) = match sender {
+        Sender::Client => (client, broker),
+        Sender::Broker => (broker, client),
+    };
+    from.set_nodelay(true).unwrap();
+    to.set_read_timeout(Some(std::time::Duration::from_secs(60)))
+        .unwrap();
+
+    for part in parts.into_iter().flat_map(|part| part.chunks(4096)) {
+        from.write_all(part).unwrap();
+        let mut arrived = vec![0; part.len()];
+        to.read_exact(&mut arrived).unwrap();
+        assert_eq!(arrived, part);
+    }
+    from.shutdown(Shutdown::Write).unwrap();
+
+    let lines = BufReader::new(program.0.stdout.take().unwrap()).lines();
+    let frames = lines.map(|line| line.unwrap().split_once("  ").unwrap().1.to_owned());
+    frames
+        .take_while(|frame| !frame.starts_with("closed"))
+        .collect()
+}
+
+fn not_printed(first_byte: u8) -> String {
+    format!(r#"error text="not printed from here on: unknown frame type {first_byte} at offset 0""#)
+}
+
+#[test]
+fn passes_on_a_proxy_header_and_prints_what_follows() {
+    for header in proxy_headers::all() {
+        assert_eq!(relayed(Sender::Client, [&header, AMQP]), AMQP_LINES);
+        assert_eq!(relayed(Sender::Client, [&header[..]]), [""; 0]);
+    }
+    for header in proxy_headers::short() {
+        let stream = [&header, AMQP].concat();
+        for size in [1, stream.len()] {
+            assert_eq!(relayed(Sender::Client, stream.chunks(size)), AMQP_LINES);
+        }
+        let tls = relayed(Sender::Client, [&header, proxy_headers::TLS_HELLO]);
+        assert_eq!(tls, [not_printed(22)]);
+    }
+}
+
+#[test]
+fn a_proxy_header_comes_once_and_only_from_the_client() {
+    let line = proxy_headers::LINE;
+    let local = b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0";
+    assert_eq!(
+        relayed(Sender::Client, [local, line, AMQP]),
+        [not_printed(b'P')]
+    );
+    assert_eq!(
+        relayed(Sender::Client, [AMQP, line])[2..],
+        [not_printed(b'P')]
+    );
+    assert_eq!(relayed(Sender::Broker, [line, AMQP]), [not_printed(b'P')]);
+}
+
+#[test]
+fn a_malformed_proxy_header_is_an_invalid_frame() {
+    for stream in proxy_headers::malformed() {
+        assert_eq!(
+            relayed(Sender::Client, stream.chunks(1)),
+            [not_printed(stream[0])]
+        );
+    }
 }

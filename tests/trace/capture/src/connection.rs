@@ -2,12 +2,14 @@
 //! queue, so that they keep their order.
 
 use std::collections::VecDeque;
+use std::mem;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use amqp_codec::RawFrame;
 
 use crate::framer::{Framer, State};
+use crate::proxy_detector::ProxyDetector;
 use crate::report::{Context, Reporter};
 use crate::search::{Verdict, is_tls, search};
 use crate::segment::Segment;
@@ -17,6 +19,7 @@ use crate::{Kind, SEGMENT_COST, WAIT, WAIT_BYTES};
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub(crate) tcp: Tcp,
+    proxy_detectors: [ProxyDetector; 2],
     queue: Queue,
     framers: [Framer; 2],
     pub(crate) reporter: Reporter,
@@ -32,6 +35,7 @@ impl Connection {
     pub(crate) fn new(addresses: [SocketAddr; 2]) -> Self {
         Self {
             tcp: Tcp::default(),
+            proxy_detectors: Default::default(),
             queue: Queue::default(),
             framers: Default::default(),
             reporter: Reporter::new(addresses),
@@ -43,7 +47,8 @@ impl Connection {
 
     pub(crate) fn memory(&self) -> usize {
         let frames: usize = self.framers.iter().map(Framer::memory).sum();
-        self.tcp.memory() + self.queue.memory + frames
+        let headers: usize = self.proxy_detectors.iter().map(ProxyDetector::memory).sum();
+        self.tcp.memory() + self.queue.memory + frames + headers
     }
 
     /// When [`advance`](Self::advance) has more to do, even without another segment.
@@ -74,13 +79,14 @@ impl Connection {
                 Some(_) => 1 - side,
             });
             self.framers[side].go_on(0, State::Frames);
+            self.proxy_detectors[side].note_syn();
         }
         self.tcp.add(side, time, segment);
     }
 
     /// Reports all that need not wait any longer. Nothing waits if `now` is `Duration::MAX`.
     pub(crate) fn advance(&mut self, now: Duration, context: &mut Context<'_>) {
-        self.tcp.release(now, |piece| self.queue.push_back(piece));
+        self.fill_queue(now);
         while let Some(first) = self.queue.pieces.front() {
             let (side, time) = (first.side, first.time);
             if matches!(first.part, Part::Bytes(_)) && self.framers[side].needs_search() {
@@ -100,6 +106,23 @@ impl Connection {
         }
     }
 
+    /// Like a SYN, a PROXY header shows which side is the client, and where its stream begins.
+    fn fill_queue(&mut self, now: Duration) {
+        self.tcp.release(now, |mut piece| {
+            let side = piece.side;
+            if self.reporter.may_be_client(side)
+                && let Some(rest) = self.proxy_detectors[side].add(&piece.part)
+            {
+                self.reporter.learn_client(side);
+                self.queue.drop_bytes_of(side);
+                self.retry = Default::default();
+                self.framers[side].restart();
+                piece.part = Part::Bytes(rest);
+            }
+            self.queue.push_back(piece);
+        });
+    }
+
     fn report_missing_ends(&mut self, context: &mut Context<'_>) {
         for side in (0..2).filter(|&side| self.tcp.lacks_end_of(side)) {
             self.reporter.emit(context, self.time, side, Kind::Gap);
@@ -111,6 +134,7 @@ impl Connection {
         self.advance(Duration::MAX, context);
         for (side, framer) in self.framers.iter_mut().enumerate() {
             framer.drop_frame(|kind| self.reporter.emit(context, self.time, side, kind));
+            self.proxy_detectors[side].stop();
         }
     }
 
@@ -221,6 +245,14 @@ impl Queue {
         let piece = self.pieces.pop_front()?;
         self.count(&piece, |sum, less| *sum -= less);
         Some(piece)
+    }
+
+    fn drop_bytes_of(&mut self, side: usize) {
+        for piece in mem::take(self).pieces {
+            if piece.side != side || !matches!(piece.part, Part::Bytes(_)) {
+                self.push_back(piece);
+            }
+        }
     }
 
     fn count(&mut self, piece: &Piece, change: fn(&mut usize, usize)) {

@@ -58,6 +58,14 @@ impl Framer {
         }
     }
 
+    /// Forgets the bytes so far, because the stream begins only with the next one.
+    pub(crate) fn restart(&mut self) {
+        if self.state != State::Unreadable {
+            *self = Self::default();
+            self.state = State::Frames;
+        }
+    }
+
     /// Takes the next bytes. Returns those that need a search.
     pub(crate) fn bytes(
         &mut self,

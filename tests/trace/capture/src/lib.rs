@@ -7,12 +7,15 @@
 //! | `segment`, with `tunnel` | a packet | a TCP segment |
 //! | `table`, with `duplicates` | segments | the segments of each connection, within the limits on memory |
 //! | `tcp` | the segments of a connection | its bytes in order, and the gaps in them |
+//! | `proxy_detector`, with `proxy_header` | the first bytes of a client | those after its PROXY header |
 //! | `connection`, with `framer`, `search` and `report` | bytes and gaps | events |
 
 mod connection;
 mod duplicates;
 mod file;
 mod framer;
+mod proxy_detector;
+mod proxy_header;
 mod report;
 mod search;
 mod segment;
@@ -27,6 +30,7 @@ use amqp_codec::{DecodeError, Limits, ProtocolHeader, RawFrame};
 use thiserror::Error;
 
 pub use file::{first_time, is_capture};
+pub use proxy_header::ProxyHeader;
 
 /// How long a connection waits for a segment that is late, or for the bytes that show where a frame begins. The times
 /// in the capture are the clock.

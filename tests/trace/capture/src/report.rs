@@ -52,6 +52,10 @@ impl Reporter {
         self.client.get_or_insert(side);
     }
 
+    pub(crate) fn may_be_client(&self, side: usize) -> bool {
+        self.client.is_none_or(|client| client == side)
+    }
+
     /// Most methods go in one direction only.
     pub(crate) fn learn_from(&mut self, side: usize, frame: &RawFrame<'_>) {
         match frame.method_id().and_then(|id| id.direction()) {

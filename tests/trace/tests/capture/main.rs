@@ -1,6 +1,9 @@
 //! Runs `amqp-decode` on captures: those of tcpdump, which `captures/record.py` makes, and faulty ones that are built here.
 #![allow(clippy::unwrap_used)]
 
+mod load_balancer;
+#[path = "../proxy_headers/mod.rs"]
+mod proxy_headers;
 mod summary;
 
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -388,9 +391,9 @@ fn names_other_versions_of_amqp() {
         let stream = [&header[..], &publish(b"hi")].concat();
         assert_eq!(notes(&stream, &[]), "");
         assert_eq!(lines(&segments(&stream, 100))[2..], PUBLISH);
-        // Without the SYN, or behind a load balancer's line, the header has to be searched for.
+        // Without the SYN, or behind bytes that are no frame, the header has to be searched for.
         assert_eq!(lines(&segments(&stream, 100)[1..])[2..], PUBLISH);
-        let balanced = [b"PROXY UNKNOWN\r\n", &stream[..]].concat();
+        let balanced = [b"HELLO\r\n", &stream[..]].concat();
         assert!(lines(&segments(&balanced, 100)).ends_with(&PUBLISH.map(String::from)));
     }
 }

@@ -5,6 +5,7 @@ use std::io::{self, Cursor, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use amqp_capture::ProxyHeader;
 use glob::{MatchOptions, glob_with};
 
 use crate::Failure;
@@ -17,6 +18,8 @@ const SHORTEST: u64 = 7;
 
 /// The first packet of a file is looked for in so many bytes. tcpdump keeps at most 256 KiB of one.
 const HEAD: u64 = 512 << 10;
+
+const ENCRYPTED: &str = "the stream is encrypted with TLS";
 
 /// The first bytes of each format, its name, and a command that unpacks it.
 const COMPRESSIONS: [(&[u8], &str, &str); 11] = [
@@ -82,6 +85,34 @@ pub(crate) fn open(paths: &[PathBuf]) -> Result<Input, Failure> {
         true => Input::Capture(vec![Part::Only(source)]),
         false => Input::Stream(source),
     })
+}
+
+/// Returns the length of a stream's PROXY header, or 0 if it has none, and the rest of the stream.
+pub(crate) fn skip_proxy_header(mut source: Source) -> Result<(u64, Source), Failure> {
+    let mut start = Vec::new();
+    let mut chunk = [0; 4096];
+    let length = loop {
+        match ProxyHeader::parse(&start) {
+            ProxyHeader::Complete(length) => break length,
+            ProxyHeader::Absent => return Ok((0, put_back(start, source))),
+            ProxyHeader::Incomplete => match source.read(&mut chunk)? {
+                0 => return Ok((0, put_back(start, io::empty()))),
+                read => start.extend_from_slice(&chunk[..read]),
+            },
+        }
+    };
+
+    let mut rest = start.split_off(length);
+    let missing = SHORTEST.saturating_sub(rest.len() as u64);
+    source.by_ref().take(missing).read_to_end(&mut rest)?;
+    match is_tls(&rest) {
+        true => Err(Failure::Unreadable(ENCRYPTED)),
+        false => Ok((length as u64, put_back(rest, source))),
+    }
+}
+
+fn put_back(start: Vec<u8>, rest: impl Read + Send + 'static) -> Source {
+    Box::new(Cursor::new(start).chain(rest))
 }
 
 /// The files that a name with `*` or `?` stands for, because no shell expands it on Windows. A name
@@ -153,14 +184,14 @@ fn peek(path: &Path, length: u64) -> Result<(Vec<u8>, Source), Failure> {
     }
     match unreadable(&start) {
         Some(reason) => Err(Failure::Unreadable(reason)),
-        None => Ok((start.clone(), Box::new(Cursor::new(start).chain(source)))),
+        None => Ok((start.clone(), put_back(start, source))),
     }
 }
 
 /// Names the input that people mistake for a capture or a stream. No frame begins like these.
 fn unreadable(start: &[u8]) -> Option<&'static str> {
     Some(match start {
-        [20..=23, 3, 0..=4, ..] => "the stream is encrypted with TLS",
+        _ if is_tls(start) => ENCRYPTED,
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0xef, 0xbb, 0xbf, ..] => {
             "the input was saved as text, as PowerShell's `>` does: write the capture with `-w FILE` instead"
         }
@@ -174,6 +205,10 @@ fn unreadable(start: &[u8]) -> Option<&'static str> {
         }
         _ => return None,
     })
+}
+
+fn is_tls(start: &[u8]) -> bool {
+    matches!(start, [20..=23, 3, 0..=4, ..])
 }
 
 /// Dumps begin with an offset, a time or the digits themselves, as in `41 4d`, `0x41,` or `\x41`.

@@ -8,18 +8,17 @@ use amqp_trace::Described;
 use amqp_trace::line::json_line;
 use serde_json::json;
 
+use crate::input::{Source, skip_proxy_header};
 use crate::{Arguments, Failure, reencodes};
 
-pub(crate) fn run(
-    arguments: &Arguments,
-    mut input: impl Read,
-    output: impl Write,
-) -> Result<(), Failure> {
+pub(crate) fn run(arguments: &Arguments, input: Source, output: impl Write) -> Result<(), Failure> {
+    let (start, mut input) = skip_proxy_header(input)?;
     let limits = Limits::default();
     let mut stream = Stream {
         limits: limits.frame_max(arguments.frame_max.unwrap_or(limits.frame_max)),
         arguments,
-        offset: 0,
+        start,
+        offset: start,
         frames: 0,
         other_protocol: None,
         contents: HashMap::new(),
@@ -40,6 +39,8 @@ pub(crate) fn run(
 struct Stream<'a, W> {
     limits: Limits,
     arguments: &'a Arguments,
+    /// The offset at which AMQP begins: 0, or the end of a PROXY header.
+    start: u64,
     /// What has been taken so far, in bytes.
     offset: u64,
     frames: u64,
@@ -58,7 +59,7 @@ impl<W: Write> Stream<'_, W> {
                 return Err(Failure::OtherProtocol(name));
             }
             let len = match ProtocolHeader::parse(rest) {
-                Some(header) if self.offset == 0 => self.protocol_header(header)?,
+                Some(header) if self.offset == self.start => self.protocol_header(header)?,
                 _ => match RawFrame::parse(rest, &self.limits) {
                     Ok(Some((raw, len))) => {
                         self.frame(&raw)?;
@@ -67,7 +68,7 @@ impl<W: Write> Stream<'_, W> {
                     Ok(None) => return Ok(input.len() - rest.len()),
                     // It may be the first bytes of a protocol header.
                     Err(_)
-                        if self.offset == 0
+                        if self.offset == self.start
                             && rest.len() < 8
                             && ProtocolHeader::is_prefix(rest) =>
                     {
@@ -88,15 +89,16 @@ impl<W: Write> Stream<'_, W> {
             minor,
             revision,
         } = header;
+        let offset = self.offset;
         self.other_protocol = amqp_capture::other_protocol(header);
         match header {
             _ if self.arguments.json => self.json(0, &Described::protocol_header(header))?,
             ProtocolHeader::AMQP_0_9_1 => {
-                writeln!(self.output, "offset 0  protocol header AMQP 0-9-1")?
+                writeln!(self.output, "offset {offset}  protocol header AMQP 0-9-1")?
             }
             _ => writeln!(
                 self.output,
-                "offset 0  protocol header AMQP {id} {major} {minor} {revision}"
+                "offset {offset}  protocol header AMQP {id} {major} {minor} {revision}"
             )?,
         }
         Ok(header.to_bytes().len())
