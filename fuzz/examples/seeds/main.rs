@@ -39,6 +39,7 @@ fn main() -> Done {
     conversations()?;
     sessions()?;
     certificates()?;
+    proxy_headers()?;
     for (name, input) in differences::all()? {
         seed("differential", &name.replace(' ', "-"), &[&input])?;
     }
@@ -70,6 +71,46 @@ fn certificates() -> Done {
         bundle.extend(pem);
     }
     seed("certificates", "bundle", &[&bundle])
+}
+
+/// Streams for `capture` that begin with each kind of PROXY header.
+fn proxy_headers() -> Done {
+    let version_2 = |rest: &[u8]| [b"\r\n\r\n\0\r\nQUIT\n", rest].concat();
+    let headers = [
+        (
+            "tcp4",
+            b"PROXY TCP4 192.0.2.1 192.0.2.2 40000 5672\r\n".to_vec(),
+        ),
+        (
+            "tcp6",
+            b"PROXY TCP6 2001:db8::1 ::1 40000 5672\r\n".to_vec(),
+        ),
+        (
+            "longest-line",
+            format!("{:f<105}\r\n", "PROXY UNKNOWN ").into_bytes(),
+        ),
+        ("local", version_2(b"\x20\0\0\0")),
+        (
+            "tlv",
+            version_2(b"\x21\x11\0\x13\xc0\0\x02\x01\xc0\0\x02\x02\x9c\x40\x16\x28\x01\0\x04amqp"),
+        ),
+    ];
+    let handshake = streams::handshake()?;
+    let tls = b"\x16\x03\x01\x00\x04\x01\x00\x00\x00";
+    for (name, header) in headers {
+        // The byte after `<stream>` is the size of the segments, less one.
+        seed(
+            "capture",
+            &format!("proxy-{name}"),
+            &[b"<stream>\x04", &header, &handshake],
+        )?;
+        seed(
+            "capture",
+            &format!("proxy-{name}-tls"),
+            &[b"<stream>\xff", &header, tls],
+        )?;
+    }
+    Ok(())
 }
 
 /// A conversation for each violation, and a few valid ones.
