@@ -370,7 +370,7 @@ impl Client {
         if consume.method.queue == DIRECT_REPLY_TO {
             tracing::warn!(
                 "a subscription gets no direct replies, because no publisher shares its channel: \
-                 use Client::requester"
+                 use a Requester"
             );
         }
         Subscription::start(self.handle.clone(), self.parts.consume.clone(), consume).await
@@ -609,16 +609,17 @@ impl Client {
                 }
             };
             // A timeout is not an error, because the broker redelivers the unsettled messages.
-            let waited = timeout(connections.options.close_deadline(), settled).await;
-            if waited.is_err() {
+            let deadline = connections.options.close_deadline();
+            let has_given_up = timeout(deadline, settled).await.is_err() && !deadline.is_zero();
+            // Stores the connections, so that other calls of `close` also wait until they have closed.
+            let mut closing = connections.closing.lock().await;
+            if has_given_up && closing.is_empty() {
                 tracing::warn!(
                     "close has waited in vain for a consumer, so messages may be redelivered: \
                      either the broker is silent, or a delivery is still held. Settle each \
                      delivery before you call close, also in a handler"
                 );
             }
-            // Stores the connections, so that other calls of `close` also wait until they have closed.
-            let mut closing = connections.closing.lock().await;
             let [main, second, spare] = connections.close();
             let main = main.or(connection
                 .filter(Connection::is_open)

@@ -49,7 +49,7 @@ pub(super) async fn connect_first(options: &ClientOptions) -> Result<Link, Error
         }
         let delay = backoff.next();
         if Instant::now() + delay >= until {
-            return last_attempt(options, until).await.unwrap_or(Err(error));
+            return last_attempt(options, until, error).await;
         }
         let error: Arc<Error> = last.insert(Arc::new(error)).clone();
         report_and_wait(options, error, delay).await;
@@ -57,16 +57,22 @@ pub(super) async fn connect_first(options: &ClientOptions) -> Result<Link, Error
 }
 
 /// Tries once more shortly before `until`, at a random time so that clients do not come in step.
-/// Returns `None` if that time has passed, or if the attempt has not ended by `until`.
-async fn last_attempt(options: &ClientOptions, until: Instant) -> Option<Result<Link, Error>> {
+/// The earlier `error` says more than a timeout, so it stands if this attempt gets no answer.
+async fn last_attempt(
+    options: &ClientOptions,
+    until: Instant,
+    error: Error,
+) -> Result<Link, Error> {
     let least = TIME_FOR_LAST_ATTEMPT.min(options.first_connect / 10);
     let begin = until - least.mul_f64(1.0 + fastrand::f64());
-    if begin <= Instant::now() {
-        return None;
-    }
-    tokio::time::sleep_until(begin).await;
+    let Some(delay) = begin.checked_duration_since(Instant::now()) else {
+        return Err(error);
+    };
+
+    let error = error.shared();
+    report_and_wait(options, Arc::new(error.duplicate()), delay).await;
     let attempt = options.attempt(options.next_addresses());
-    timeout_at(until, attempt).await.ok()
+    timeout_at(until, attempt).await.unwrap_or(Err(error))
 }
 
 async fn report_and_wait(options: &ClientOptions, error: Arc<Error>, retry_in: Duration) {

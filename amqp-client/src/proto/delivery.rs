@@ -494,14 +494,16 @@ impl Delivery {
     fn name_encoding(&self, error: serde_json::Error) -> serde_json::Error {
         const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
 
-        if std::str::from_utf8(self.body()).is_ok() {
+        if !error.is_syntax() || std::str::from_utf8(self.body()).is_ok() {
             return error;
         }
         let label = self.properties().content_encoding.unwrap_or_default();
         let label = label.to_string_lossy();
         let encoding = match &*label.to_ascii_lowercase() {
-            "" | "utf-8" | "utf8" if self.body().starts_with(GZIP_MAGIC) => "gzip",
-            "" | "utf-8" | "utf8" => return error,
+            "" | "identity" | "utf-8" | "utf8" => match self.body().starts_with(GZIP_MAGIC) {
+                true => "gzip",
+                false => return error,
+            },
             _ => &label,
         };
         serde::de::Error::custom(format_args!(

@@ -383,7 +383,7 @@ async fn direct_reply_to_beside_a_subscription_names_the_requester() {
     let log = Log::of_this_thread(Level::WARN);
     let (_broker, client) = stage().await;
     let _replies = client.consume(Consume::direct_reply_to()).await.unwrap();
-    assert_eq!(log.count("Client::requester"), 1, "{}", log.text());
+    assert_eq!(log.count("use a Requester"), 1, "{}", log.text());
 
     let request = message("1").reply_to(amqp_client::DIRECT_REPLY_TO);
     let failure = client.publisher().publish("", "work", request).await;

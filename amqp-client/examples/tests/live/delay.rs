@@ -13,8 +13,26 @@ use crate::{delete_empty, inspect, start_node};
 const DELAY_QUEUE: &str = "delay.2000ms.reminders";
 
 #[tokio::test]
+async fn v3_10() {
+    keeps_its_messages(Version::V3_10).await;
+}
+
+#[tokio::test]
 async fn v4_3() {
-    let node = start_node(Version::V4_3).await;
+    keeps_its_messages(Version::V4_3).await;
+}
+
+/// The arguments of the guide's command for alerts.
+fn alert_command() -> Vec<&'static str> {
+    let page = include_str!("../../../guide/production.md");
+    let command = page
+        .lines()
+        .find_map(|line| line.strip_prefix("rabbitmqctl "));
+    command.unwrap().split(' ').collect()
+}
+
+async fn keeps_its_messages(version: Version) {
+    let node = start_node(version).await;
     let mut example = Command::new(env!("CARGO_BIN_EXE_delay"));
     let status = example
         .env("AMQP_URL", node.uri())
@@ -33,6 +51,9 @@ async fn v4_3() {
     }
     let have_expired = async || inspect(&connection, DELAY_QUEUE).await.message_count == 0;
     until("the end of the delay", have_expired).await;
+    let stuck = format!("{DELAY_QUEUE}\t10\t0\t0");
+    let is_shown = async || node.ctl(&alert_command()).await.contains(&stuck);
+    until("the figures for an alert", is_shown).await;
 
     // Then it is full for a while.
     let target = QueueDeclare::new("reminders").durable().max_length(4);

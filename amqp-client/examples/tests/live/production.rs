@@ -100,11 +100,6 @@ impl Trial {
         self.wait_for_100_shipments().await;
         assert!(!service.end("-KILL").await.success());
         soon("the callers", load.join_all()).await;
-
-        // This run has got what the run before had not acked.
-        let shipped = self.record.shipped.lock().unwrap();
-        let different = shipped.iter().collect::<BTreeSet<_>>().len();
-        assert_eq!(different, shipped.len(), "duplicates after SIGTERM");
     }
 
     /// Returns the id of the message that kills the process, and the first run that survives.

@@ -18,6 +18,7 @@ pub struct NotDeclared {
     /// The error with which the declaration failed.
     #[source]
     pub error: Error,
+    pub(in crate::client) is_binding: bool,
 }
 
 impl NotDeclared {
@@ -26,6 +27,7 @@ impl NotDeclared {
             what: item.to_string(),
             argument: differing_argument(&error),
             error,
+            is_binding: false,
         }
     }
 }

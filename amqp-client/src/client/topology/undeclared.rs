@@ -1,9 +1,7 @@
 //! The errors that can occur while a topology is declared.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::sync::Arc;
-
-use amqp_codec::ReplyCode;
 
 use super::description::Item;
 use crate::client::event::NotDeclared;
@@ -13,8 +11,8 @@ use crate::error::{Chain, Error, ErrorKind};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TopologyError {
-    /// These parts could not be declared. The other parts are declared. If an exchange or queue is
-    /// missing or forbidden, the text names only the first part that has failed because of it.
+    /// These parts could not be declared. The other parts are declared. Of the bindings that have
+    /// failed for the same cause, such as a missing exchange, the text names only the first.
     #[error("{}", list(.0, |part| Chain(part).to_string()))]
     Parts(Vec<NotDeclared>),
     /// The client is closed, the client did not connect in time, or the broker has refused a part by closing the
@@ -38,7 +36,10 @@ impl TopologyError {
     pub(in crate::client) fn of(failures: Vec<(Arc<Item>, Error)>) -> Option<Self> {
         let failures = failures.into_iter();
         let parts: Vec<_> = failures
-            .map(|(item, error)| NotDeclared::new(&item, error))
+            .map(|(item, error)| NotDeclared {
+                is_binding: matches!(*item, Item::Binding(_)),
+                ..NotDeclared::new(&item, error)
+            })
             .collect();
         let fatal = (parts.iter()).find(|part| part.error.kind() == ErrorKind::ConnectionClosed);
         match fatal.and_then(|part| part.error.closed()) {
@@ -57,25 +58,21 @@ pub(super) fn unnamed_queue_error() -> Error {
 
 /// An error has only one source, so its text has to contain all causes.
 fn list(parts: &[NotDeclared], describe: fn(&NotDeclared) -> String) -> String {
-    let mut replies = HashSet::new();
-    let has_new_cause = |part: &&NotDeclared| match part.error.closed() {
-        // These replies name their exchange or queue, and come again for each of its bindings.
-        Some(closed)
-            if matches!(
-                closed.code,
-                ReplyCode::NOT_FOUND | ReplyCode::ACCESS_REFUSED
-            ) =>
-        {
-            replies.insert(closed.text.clone())
+    // Each part to name, with the number of further bindings that have its cause.
+    let mut named: Vec<(&NotDeclared, usize)> = Vec::new();
+    let mut index_of_cause = HashMap::new();
+    for part in parts {
+        let cause = part.is_binding.then(|| Chain(&part.error).to_string());
+        let index = cause.map(|cause| *index_of_cause.entry(cause).or_insert(named.len()));
+        match index.and_then(|index| named.get_mut(index)) {
+            Some((_, more)) => *more += 1,
+            None => named.push((part, 0)),
         }
-        Some(_) | None => true,
-    };
-    let mut texts: Vec<String> = parts.iter().filter(has_new_cause).map(describe).collect();
-
-    match parts.len() - texts.len() {
-        0 => {}
-        1 => texts.push("1 more part failed in the same way".to_owned()),
-        more => texts.push(format!("{more} more parts failed in the same way")),
     }
-    texts.join("; ")
+
+    let texts = named.into_iter().map(|(part, more)| match more {
+        0 => describe(part),
+        _ => format!("{}, and {more} more in the same way", describe(part)),
+    });
+    texts.collect::<Vec<_>>().join("; ")
 }

@@ -297,7 +297,7 @@ async fn a_commit_that_had_no_effect_shows_the_reply() {
 
 #[tokio::test]
 async fn a_topology_error_names_each_cause_once() {
-    let (broker, client) = stage().await;
+    let (_broker, client) = stage().await;
     let with_bindings = |topology: Topology, exchange: &str| {
         let binding = |key: u32| Binding::queue("work").to(exchange).key(key.to_string());
         (0..100).map(binding).fold(topology, Topology::binding)
@@ -312,19 +312,18 @@ async fn a_topology_error_names_each_cause_once() {
     let error = client.declare(two_missing).await.unwrap_err();
     assert!(matches!(&error, TopologyError::Parts(parts) if parts.len() == 200));
     let text = error.to_string();
-    assert!(text.contains("no exchange 'first'"), "{text}");
-    assert!(text.contains("no exchange 'second'"), "{text}");
-    assert!(
-        text.ends_with("; 198 more parts failed in the same way"),
-        "{text}"
-    );
+    let entries: Vec<&str> = text.split("; ").collect();
+    assert_eq!(entries.len(), 2, "{text}");
+    for (entry, exchange) in entries.iter().zip(["first", "second"]) {
+        assert!(
+            entry.contains(&format!("no exchange '{exchange}'")),
+            "{text}"
+        );
+        assert!(entry.ends_with(", and 99 more in the same way"), "{text}");
+    }
 
-    // The default exchange takes no bindings (403).
-    let client = connect(crate::support::options(broker.address())).await;
+    // The client itself refuses a binding to the default exchange.
     let error = client.declare(with_bindings(Topology::new(), "")).await;
     let text = error.unwrap_err().to_string();
-    assert!(
-        text.ends_with("; 99 more parts failed in the same way"),
-        "{text}"
-    );
+    assert!(text.ends_with(", and 99 more in the same way"), "{text}");
 }

@@ -460,4 +460,7 @@ fn json_names_the_content_encoding_of_a_body_that_is_no_text() {
     assert!(read(b"[]", "gzip").is_ok());
     assert!(read(b"[", "gzip").unwrap_err().is_eof());
     assert!(read(b"\xff", "UTF-8").unwrap_err().is_syntax());
+    assert!(read(b"\xff", "identity").unwrap_err().is_syntax());
+    // This body is cut off within a character.
+    assert!(read(b"[\"caf\xc3", "binary").unwrap_err().is_eof());
 }

@@ -147,10 +147,14 @@ async fn a_worker_that_still_declares_its_queues_stops_in_time() {
 
 #[tokio::test(start_paused = true)]
 async fn a_close_in_a_handler_warns_if_it_has_waited_for_that_handler() {
-    for (acks_first, seconds, warnings) in [(true, 0, 0), (false, 5, 1)] {
+    for (jobs, acks_first, seconds, warnings) in
+        [(1, true, 0, 0), (1, false, 5, 1), (3, false, 5, 1)]
+    {
         let log = amqp_tests::Log::of_this_thread(tracing::Level::WARN);
         let (broker, client) = pod(|options| options).await;
-        broker.queue("work").put("last");
+        for _ in 0..jobs {
+            broker.queue("work").put("last");
+        }
         let worker = client.worker("work");
         let close = move |job: Arc<Delivery>| {
             if acks_first {

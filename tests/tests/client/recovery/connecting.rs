@@ -8,7 +8,7 @@ use amqp_broker::Permissions;
 use amqp_client::client::{
     ClientEvent, ClientOptions, FailureReason, NotSentReason, TopologyError,
 };
-use amqp_client::error::Error;
+use amqp_client::error::{Error, ErrorKind};
 use amqp_client::{ConnectOptions, Connection};
 use amqp_tests::Peer;
 use futures_util::future::join_all;
@@ -357,8 +357,12 @@ async fn the_first_connect_makes_its_last_attempt_shortly_before_the_limit() {
         for _ in 0..50 {
             let (options, attempts) = failing();
             let options = options.first_connect(limit).backoff(longest / 10, longest);
+            let mut events = options.events();
             let began = Instant::now();
             Client::connect(options).await.unwrap_err();
+            // Each attempt but the first is announced.
+            let announced = std::iter::from_fn(|| events.try_recv().ok()).count();
+            assert_eq!(announced + 1, attempts.lock().unwrap().len());
             assert!(began.elapsed() <= limit);
             let last = *attempts.lock().unwrap().last().unwrap() - began;
             assert!(last >= earliest, "{last:?} of {limit:?}");
@@ -380,7 +384,7 @@ async fn the_last_attempt_can_connect_and_its_silence_hides_no_error() {
             let broker = broker.clone();
             async move {
                 if began.elapsed() < limit / 2 {
-                    return Err(Error::other("no broker"));
+                    return Connection::open_over(tokio::io::empty(), options).await;
                 }
                 if !is_answered {
                     std::future::pending::<()>().await;
@@ -392,8 +396,8 @@ async fn the_last_attempt_can_connect_and_its_silence_hides_no_error() {
         };
         let options = ClientOptions::new(ConnectOptions::new()).open_with(open);
         let connected = Client::connect(options.backoff(year, year)).await;
-        let error = connected.err().map(|error| error.to_string());
-        assert_eq!(error.as_deref(), (!is_answered).then_some("no broker"));
+        let kind = connected.err().map(|error| error.kind());
+        assert_eq!(kind, (!is_answered).then_some(ErrorKind::Handshake));
         assert_eq!(began.elapsed() == limit, !is_answered);
     }
 }

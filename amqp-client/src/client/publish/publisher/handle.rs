@@ -87,8 +87,8 @@ impl Publisher {
         self
     }
 
-    /// Publishes on the second connection, so that an alarm does not block the consumers.
-    /// Returns the publisher that moves a worker's failed messages, or replays them.
+    /// Returns the publisher that moves a worker's failed messages, or replays them. It uses the
+    /// second connection, so that an alarm does not block the consumers.
     pub(in crate::client) fn for_failed_messages(self) -> Self {
         self.with(|options| {
             options.route = Route::SecondConnection;
