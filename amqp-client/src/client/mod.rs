@@ -552,8 +552,8 @@ impl Client {
     /// those that it holds. It then cancels the consumers, and requeues the unread deliveries. With
     /// `no_ack`, unread deliveries are lost. Last, it waits for the confirms and commits in flight.
     ///
-    /// So settle your own delivery first, also if you call this method in a handler. Otherwise the
-    /// call waits for its deadline, and logs a warning.
+    /// So settle your own delivery first. Otherwise the call waits for its deadline, and logs a
+    /// warning. That also happens in a worker's handler, which should complete the stop future instead.
     ///
     /// `Ok` does not prove that the last acks have arrived. They can be lost with an earlier
     /// connection, or [in a busy quorum queue](crate::guide::channels#the-pause-for-quorum-queues).
@@ -617,7 +617,7 @@ impl Client {
                 tracing::warn!(
                     "close has waited in vain for a consumer, so messages may be redelivered: \
                      either the broker is silent, or a delivery is still held. Settle each \
-                     delivery before you call close, also in a handler"
+                     delivery before you call close. In a handler, complete the stop future instead"
                 );
             }
             let [main, second, spare] = connections.close();

@@ -43,7 +43,7 @@ fn topology() -> Topology {
         // A dead letter is as safe as it was in `shipments`.
         .durable()
         .queue_type(QueueType::Quorum)
-        // Each look at a dead letter counts as a delivery, and the default limit would drop it.
+        // With the default limit, one look at a dead letter can drop it.
         .delivery_limit(1_000_000);
 
     Topology::new()

@@ -3,7 +3,7 @@
 //! 1. Hand out no more deliveries.
 //! 2. Wait for those that the application holds.
 //! 3. Cancel, and wait for cancel-ok. That makes the acks take effect, and lets the next single active consumer begin.
-//! 4. Requeue the unread deliveries with basic.nack, which RabbitMQ 4.3 does not count as a failure.
+//! 4. Requeue the unread deliveries with basic.nack, which does not count as a failure since RabbitMQ 4.3.
 //! 5. Close the channel.
 
 use std::pin::Pin;

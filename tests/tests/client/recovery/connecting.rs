@@ -396,8 +396,11 @@ async fn the_last_attempt_can_connect_and_its_silence_hides_no_error() {
         };
         let options = ClientOptions::new(ConnectOptions::new()).open_with(open);
         let connected = Client::connect(options.backoff(year, year)).await;
-        let kind = connected.err().map(|error| error.kind());
-        assert_eq!(kind, (!is_answered).then_some(ErrorKind::Handshake));
+        assert_eq!(connected.is_ok(), is_answered);
+        if let Err(error) = connected {
+            assert_eq!(error.kind(), ErrorKind::Handshake);
+            assert!(error.handshake().is_some());
+        }
         assert_eq!(began.elapsed() == limit, !is_answered);
     }
 }
