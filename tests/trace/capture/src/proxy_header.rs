@@ -60,7 +60,8 @@ impl ProxyHeader {
         let is_valid = match command {
             LOCAL => true,
             PROXY => {
-                let (family, transport) = (protocol >> 4, protocol & 0x0f);
+                let family = protocol >> 4;
+                let transport = protocol & 0x0f;
                 let addresses = ADDRESS_LENGTHS.get(usize::from(family));
                 transport <= LAST_TRANSPORT && addresses.is_some_and(|&least| length >= least)
             }
