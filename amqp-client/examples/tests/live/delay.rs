@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use amqp_client::Connection;
 use amqp_client::prelude::*;
+use amqp_test_support::live;
 use amqp_test_support::wait::{soon, until};
 use amqp_tests::Version;
 use tokio::process::Command;
@@ -41,7 +41,7 @@ async fn keeps_its_messages(version: Version) {
     assert!(soon("the example", status).await.unwrap().success());
 
     // At first the target is missing.
-    let connection = Connection::open(node.uri()).await.unwrap();
+    let connection = live::connect(&node.uri()).await;
     delete_empty(&connection, "reminders").await;
     let client = Client::connect(node.uri()).await.unwrap();
     let publisher = client.publisher();

@@ -9,6 +9,7 @@ mod service;
 use std::time::Duration;
 
 use amqp_client::{Connection, QueueDeclare, QueueDelete, QueueInfo};
+use amqp_test_support::live;
 use amqp_tests::{Broker, Version};
 
 /// Starts a node that does not wait three minutes before it repeats a dead letter.
@@ -19,7 +20,7 @@ async fn start_node(version: Version) -> Broker {
 }
 
 async fn inspect(connection: &Connection, queue: &str) -> QueueInfo {
-    let channel = connection.open_channel().await.unwrap();
+    let channel = live::channel(connection).await;
     let declared = channel.queue_declare(QueueDeclare::new(queue).passive());
     let info = declared.await.unwrap();
     channel.close().await.unwrap();
@@ -27,7 +28,7 @@ async fn inspect(connection: &Connection, queue: &str) -> QueueInfo {
 }
 
 async fn delete_empty(connection: &Connection, queue: &str) {
-    let channel = connection.open_channel().await.unwrap();
+    let channel = live::channel(connection).await;
     let deleted = channel.queue_delete(QueueDelete::new(queue)).await.unwrap();
     assert_eq!(deleted, 0, "{queue} was not empty");
     channel.close().await.unwrap();

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use amqp_client::{Client, Connection, Message};
+use amqp_client::{Client, Connection, Message, Publisher};
+use amqp_test_support::live;
 use amqp_test_support::wait::{soon, until};
 use amqp_tests::{Broker, Version};
 
@@ -71,7 +72,7 @@ impl Trial {
     }
 
     async fn connect(&self) -> Connection {
-        Connection::open(self.node.uri()).await.unwrap()
+        live::connect(&self.node.uri()).await
     }
 
     async fn wait_for_100_shipments(&self) {
@@ -104,10 +105,12 @@ impl Trial {
 
     /// Returns the id of the message that kills the process, and the first run that survives.
     async fn crash_until_dead_lettered(&self) -> (u64, Service) {
-        let poison = self.publish(POISON).await;
+        let publisher = Client::connect(self.node.uri()).await.unwrap().publisher();
+        let poison = self.publish(&publisher, POISON).await;
         for _ in 0..30 {
-            self.publish("tea").await;
+            self.publish(&publisher, "tea").await;
         }
+        drop(publisher);
 
         let connection = self.connect().await;
         let has_dead_letter = async || inspect(&connection, DEAD).await.message_count > 0;
@@ -130,10 +133,8 @@ impl Trial {
     }
 
     /// Publishes a shipment while the service is not running.
-    async fn publish(&self, item: &str) -> u64 {
+    async fn publish(&self, publisher: &Publisher, item: &str) -> u64 {
         let (id, body) = self.record.new_shipment(item);
-        let client = Client::connect(self.node.uri()).await.unwrap();
-        let publisher = client.publisher();
         let published = publisher.publish("warehouse", "shipment.new", Message::new(body));
         published.await.unwrap();
         self.record.confirmed.lock().unwrap().insert(id);
@@ -157,7 +158,7 @@ impl Trial {
         let count = async || inspect(&connection, DEAD).await.message_count;
         let dead_letters = count().await;
         for look in 1..=times {
-            let channel = connection.open_channel().await.unwrap();
+            let channel = live::channel(&connection).await;
             let mut seen = Vec::new();
             for _ in 0..dead_letters {
                 seen.push(channel.get(DEAD).await.unwrap().unwrap());
