@@ -237,7 +237,7 @@ pub(super) fn received(span: &Span, delivery: &proto::Delivery) {
 /// The level of the spans for processing a delivery. With the feature `opentelemetry`, these spans link the
 /// application's spans to the publisher's trace. The level is `INFO` with that feature, so that the link exists even
 /// when `DEBUG` is disabled.
-const PROCESS_SPAN_LEVEL: Level = match cfg!(feature = "opentelemetry") {
+pub(crate) const PROCESS_SPAN_LEVEL: Level = match cfg!(feature = "opentelemetry") {
     true => Level::INFO,
     false => Level::DEBUG,
 };

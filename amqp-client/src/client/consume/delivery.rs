@@ -1,6 +1,7 @@
 //! A message that the application holds, and the ways to settle it.
 
 mod acker;
+mod batches;
 mod builder;
 mod progress;
 mod received;
@@ -20,6 +21,7 @@ use self::progress::{Fate, Progress};
 pub use self::progress::{Settled, Verdict};
 pub(super) use self::received::Received;
 use self::spans::fail_process_span;
+pub(in crate::client) use self::spans::fail_span;
 use super::feed::Source;
 use super::stream::IsStream;
 use crate::api;
@@ -135,6 +137,7 @@ impl Delivery {
     /// is off. Each span of the client that fails has an `error.type`:
     ///
     /// - `process`: `error`, `panic`, `timeout`, `rejected`, `requeued` or `abandoned`
+    /// - `batch`, which covers one call of a handler for batches: `error`, `panic` or `timeout`
     /// - `publish`, which covers one attempt: `returned`, `nacked` or `unknown`, or `refused` if
     ///   the message was not sent
     /// - `get`: the `ErrorKind` of the error

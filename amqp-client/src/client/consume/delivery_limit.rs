@@ -3,10 +3,13 @@
 //! Whatever ends consumers again and again would take all prefetched messages to their delivery
 //! limit. Once they have used up half of it, the subscription therefore prefetches only what the
 //! application keeps up with, until a message arrives for the first time.
+//!
+//! A worker that handles batches prefetches hundreds of messages, and one of them may crash the
+//! process. So it begins with that low prefetch, and handles a message near its limit alone.
 
 use std::time::Duration;
 
-use super::feed::Source;
+use super::feed::{Acks, Feed, Source};
 use super::state::ConsumeState;
 use crate::client::topology::description::QueueFacts;
 use crate::declare::QueueType;
@@ -31,6 +34,24 @@ pub(super) fn endangers(source: &Source, facts: QueueFacts) -> bool {
     let consumer = source.consumer.as_ref().filter(|_| source.needs_acks());
     let count: Option<u64> = consumer.and_then(|consumer| consumer.unread().highest_count);
     count.is_some_and(|count| is_near(count, facts))
+}
+
+/// Whether the first consumer assumes that messages are near their limit, because an earlier
+/// process may have crashed. A single active consumer would lose the queue when its prefetch rises.
+pub(super) fn starts_low(feed: &Feed, facts: QueueFacts) -> bool {
+    let has_limit = match facts.delivery_limit {
+        Some(limit) => limit < u64::MAX,
+        None => facts.queue_type == Some(QueueType::Quorum),
+    };
+    feed.acks == Acks::InBatches && has_limit && !facts.single_active
+}
+
+/// Whether a message must stay out of batches. While the prefetch is low, a second failure is
+/// enough, because a batch raises the prefetch, and the next messages may be near their limit. One
+/// failure comes with an ordinary restart.
+pub(super) fn goes_alone(source: &Source, delivery_count: u64, facts: QueueFacts) -> bool {
+    let has_failed_again = source.is_near_limit && delivery_count > 1;
+    may_have_limit(facts) && (has_failed_again || is_near(delivery_count, facts))
 }
 
 /// Whether a message with so many failed deliveries has used up half of its limit.

@@ -30,8 +30,10 @@ pub enum Interruption {
 
 /// How the deliveries of a subscription are settled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Acks {
+pub(in crate::client) enum Acks {
     Plain,
+    /// Like `Plain`, but by a worker that takes each delivery at once, and collects batches.
+    InBatches,
     /// The channels of its consumers are in transaction mode.
     InTransactions,
 }

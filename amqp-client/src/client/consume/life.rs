@@ -185,6 +185,20 @@ impl Life {
         self.window.prefetch.has_changed() || self.current.is_some_and(is_full)
     }
 
+    /// Whether a batch of `size` messages may not fill until the application settles what it holds.
+    /// Oversized messages can take the room, and a new consumer may need the channel of an old one.
+    pub(super) fn starves_batch(&self, size: u64) -> bool {
+        let is_full = |key: ConsumerKey| {
+            let held = self.window.held_of(key);
+            let room = self.window.room(key);
+            room.is_some_and(|room| room < size && room <= held)
+        };
+        match self.phase {
+            Active => !self.needs_successor() && self.current.is_some_and(is_full),
+            phase => phase == Resuming,
+        }
+    }
+
     /// Counts one more delivery of the current consumer as held, if the application may take one.
     #[inline]
     pub(super) fn hold(&mut self) -> bool {

@@ -14,13 +14,13 @@ use tokio::time::Instant;
 
 use self::successor::Step;
 pub(super) use self::successor::can_change_prefetch;
-use super::ending;
 use super::feed::{Acks, Feed, Interruption, Source};
 use super::life::{Life, Trigger};
 use super::prefetch::PrefetchEvent;
 use super::state::ConsumeState;
 use super::stream::Bookmark;
 use super::window::Window;
+use super::{delivery_limit, ending};
 use crate::api::Connection;
 use crate::client::backoff::{Backoff, pause};
 use crate::client::broker_errors::{ErrorClass, is_down_or_silent};
@@ -62,7 +62,9 @@ pub(super) async fn start(shared: &Arc<ConsumeState>, feed: &Arc<Feed>) -> Resul
         if feed.acks == Acks::InTransactions {
             feed.note(PrefetchEvent::MustNotStall);
         }
-        if shared.subscriptions.take_near_limit(feed.queue()) {
+        if shared.subscriptions.take_near_limit(feed.queue())
+            || delivery_limit::starts_low(feed, shared.topology.facts(feed.queue()))
+        {
             feed.note(PrefetchEvent::NearDeliveryLimit);
         }
     }

@@ -96,7 +96,7 @@ impl Subscription {
         Subscription::start_with(handle, client, consume, Acks::Plain).await
     }
 
-    pub(super) fn start_with(
+    pub(in crate::client) fn start_with(
         handle: Arc<Handle>,
         client: Arc<ConsumeState>,
         consume: Consume,

@@ -14,6 +14,7 @@ use crate::api::Consume;
 use crate::api::DIRECT_REPLY_TO;
 use crate::client::broker_errors::is_down_or_silent;
 use crate::client::consume::delivery::Delivery;
+use crate::client::consume::feed::Acks;
 use crate::client::publish::failure::FailureReason;
 use crate::client::publish::publisher::Publisher;
 use crate::client::topology::description::Role;
@@ -162,7 +163,7 @@ impl Server {
             .instrument(span)
         };
         let tasks = (handling.concurrency, Door::default());
-        handling::each(&client, consume, tasks, handle, stop, None).await
+        handling::each(&client, consume, Acks::Plain, tasks, handle, stop, None).await
     }
 }
 

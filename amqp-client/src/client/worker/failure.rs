@@ -55,6 +55,7 @@ impl Display for HandlerError {
 }
 
 /// A failed call of a handler.
+#[derive(Clone)]
 pub(in crate::client) struct Failed {
     /// For the metrics.
     pub(super) kind: Failure,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 use tracing::Instrument;
 
@@ -17,6 +17,7 @@ use super::stop::Stop;
 use super::waiting_room::Door;
 use crate::api::Consume;
 use crate::client::consume::delivery::Delivery;
+use crate::client::consume::feed::Acks;
 use crate::client::consume::reader::{Reader, yield_for_heartbeats};
 use crate::client::consume::subscription::Subscription;
 use crate::client::user_code;
@@ -88,6 +89,7 @@ impl Drop for StopSignal {
 pub(in crate::client) async fn each<F>(
     client: &WorkerState,
     consume: Consume,
+    acks: Acks,
     tasks: (u16, Door),
     mut handle: impl FnMut(Delivery) -> F + Send + 'static,
     stop: impl Future<Output = ()>,
@@ -97,10 +99,11 @@ where
     F: Future<Output = ()> + Send + 'static,
 {
     let subscription =
-        Subscription::start(client.handle.clone(), client.consume.clone(), consume).await?;
+        Subscription::start_with(client.handle.clone(), client.consume.clone(), consume, acks)
+            .await?;
     let (watcher, (stopping, stopped)) = (Stop::new(), oneshot::channel());
     let stops = (watcher.clone(), stopped);
-    let spawn = move |running: &mut JoinSet<()>, delivery| _ = running.spawn(handle(delivery));
+    let spawn = move |running: &mut JoinSet<()>, delivery| running.spawn(handle(delivery));
     let mut dispatcher: JoinSet<JoinSet<()>> =
         spawn_dispatcher(subscription.reader(), stops, tasks, Box::new(spawn));
     let signal = StopSignal {
@@ -134,7 +137,7 @@ where
 }
 
 /// Spawns the task of a delivery. Its box keeps the dispatcher from being generic: see `boxed`.
-type Spawn = Box<dyn FnMut(&mut JoinSet<()>, Delivery) + Send>;
+type Spawn = Box<dyn FnMut(&mut JoinSet<()>, Delivery) -> AbortHandle + Send>;
 
 fn spawn_dispatcher(
     reader: Reader,
@@ -157,9 +160,12 @@ async fn dispatch(
     mut spawn: Spawn,
 ) -> JoinSet<()> {
     let mut running = JoinSet::new();
+    // The last task for a message that goes alone.
+    let mut alone: Option<AbortHandle> = None;
     loop {
         while running.try_join_next().is_some() {}
-        let has_room: bool = door.has_room(running.len(), tasks.into());
+        let has_room = door.has_room(running.len(), tasks.into())
+            && alone.as_ref().is_none_or(AbortHandle::is_finished);
         tokio::select! {
             biased;
             _ = &mut stopped => return running,
@@ -169,14 +175,15 @@ async fn dispatch(
             // The prefetch alone does not limit the number of tasks, because old tasks may still be running when
             // the broker delivers more messages after a reconnect.
             delivery = stop.unless_stopped(|cx| reader.poll_next(cx)), if has_room => match delivery {
-                Some(delivery) => spawn(&mut running, delivery),
+                Some(delivery) if delivery.goes_alone() => alone = Some(spawn(&mut running, delivery)),
+                Some(delivery) => _ = spawn(&mut running, delivery),
                 None => return running,
             },
         }
     }
 }
 
-/// Runs the handler for a delivery. A panic is a failure, even before the handler returns a future.
+/// Runs the handler for a delivery, which records a failure.
 pub(in crate::client) async fn run<H, F, T, E>(
     handle: &H,
     delivery: &Arc<Delivery>,
@@ -189,8 +196,21 @@ where
 {
     // The runtime would run dozens of handlers that block before it looks at its sockets.
     yield_for_heartbeats(delivery).await;
+    let result = call(|| handle(delivery.clone()), time_limit).await;
+    result.inspect_err(|failed| delivery.record_failure(failed.kind))
+}
+
+/// Calls a handler. A panic is a failure, even before the handler returns a future.
+pub(super) async fn call<F, T, E>(
+    handle: impl FnOnce() -> F,
+    time_limit: Option<Duration>,
+) -> Result<T, Failed>
+where
+    F: Future<Output = Result<T, E>>,
+    E: Display + 'static,
+{
     let call = async {
-        let handling = handle(delivery.clone());
+        let handling = handle();
         let result = match time_limit {
             Some(limit) => (timeout(limit, handling).await).map_err(|_| Failed::timeout(limit))?,
             None => handling.await,
@@ -198,6 +218,5 @@ where
         result.map_err(|error| Failed::error(&error))
     };
     let result = user_code::catch(pin!(call)).await;
-    let result = result.unwrap_or_else(|text| Err(Failed::panic(text)));
-    result.inspect_err(|failed| delivery.record_failure(failed.kind))
+    result.unwrap_or_else(|text| Err(Failed::panic(text)))
 }

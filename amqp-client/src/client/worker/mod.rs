@@ -1,6 +1,8 @@
 //! Handles several messages of a queue concurrently, with retries. If the last retry fails, the worker *parks* the
 //! message, which means that it moves the message to a separate queue for manual inspection.
 
+mod attempts;
+mod batches;
 mod bookkeeping;
 mod detour;
 pub(super) mod existing;
@@ -27,6 +29,8 @@ use amqp_codec::MethodId;
 use tokio::sync::mpsc;
 use tracing::Instrument;
 
+use self::attempts::{process, take_over};
+use self::batches::Batching;
 use self::detour::Detour;
 use self::handling::Handling;
 use self::key_order::{KeyOf, Turns};
@@ -38,8 +42,8 @@ use self::state::WorkerState;
 use self::stop::start_unless_stopped;
 use self::waiting_room::{Door, WaitingRoom};
 use super::consume::delivery::Delivery;
+use super::consume::feed::Acks;
 use super::consume::state::ConsumeState;
-use super::session::connections::Connections;
 use super::session::pool::Pool;
 use crate::api::Consume;
 use crate::boxed::Boxed;
@@ -57,6 +61,9 @@ const DEFAULT_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// or the failure is [permanent](crate::client::HandlerError::permanent), the worker *parks* the message by moving it to
 /// the queue `NAME.parked` for manual inspection. The worker declares these queues, or uses those that
 /// [an operator has made](crate::guide::retries#queues-that-an-operator-has-made). `NAME` itself must exist.
+///
+/// [`run`](Self::run) passes one message to each call of the handler, and
+/// [`run_batches`](Self::run_batches) many.
 ///
 /// To move a failed message, the worker publishes a copy, and acks the original only after the broker has confirmed the
 /// copy. A message may therefore be handled twice, but it is always in a queue. A failed message
@@ -127,6 +134,8 @@ const DEFAULT_RETRY_DELAY: Duration = Duration::from_secs(30);
 pub struct Worker {
     client: WorkerState,
     handling: Handling,
+    /// The concurrency of `run_batches`, whose default differs from that in `handling`.
+    concurrent_batches: u16,
     /// `None` is the default.
     schedule: Option<Schedule>,
     dead_letters: bool,
@@ -139,6 +148,7 @@ impl Worker {
         Worker {
             client,
             handling: Handling::new(queue),
+            concurrent_batches: 1,
             schedule: None,
             dead_letters: false,
             parks_in_quorum: false,
@@ -147,8 +157,10 @@ impl Worker {
     }
 
     /// Sets the maximum number of messages that are handled at the same time, at least 1. Default: 10.
+    /// For [`run_batches`](Self::run_batches) it counts batches, and the default is 1.
     pub fn concurrency(mut self, messages: u16) -> Self {
         self.handling.concurrency = messages.max(1);
+        self.concurrent_batches = messages.max(1);
         self
     }
 
@@ -282,46 +294,26 @@ impl Worker {
         F: Future<Output = Result<(), E>> + Send + 'static,
         E: Display + Send + 'static,
     {
-        let connections: Arc<Connections> = self.client.consume.connections.clone();
+        let time_limit = self.handling.time_limit;
+        let connections = self.client.consume.connections.clone();
         let Some((prepared, stop)) = start_unless_stopped(&connections, self.prepare(), stop).await
         else {
             return Ok(());
         };
-        let Prepared {
-            client,
-            consume,
-            time_limit,
-            tasks,
-            mut turns,
-            running,
-            failures,
-            mut setup,
-        } = prepared?;
-        let stop = async {
-            tokio::select! {
-                biased;
-                () = stop => {}
-                () = setup.refused() => {}
-            }
-        };
+        let mut prepared = prepared?;
+
         let handle = Arc::new(handle);
-        let handle = move |mut delivery: Delivery| {
-            delivery.keep_if_from_stream();
-            let has_route: bool = route::restore(&mut delivery, &failures.queue);
-            let retried: i64 = failures.earlier_failures(&delivery);
-            // Without queues for failures, the count is the broker's.
-            let has_count: bool = retried > 0 && failures.places.is_some();
-            if has_route || (has_count && bookkeeping::has_own_death(&delivery, &failures.queue)) {
-                delivery.leave_out_of_copies(bookkeeping::headers(&delivery, &failures.queue));
-            }
+        let failures = prepared.failures.clone();
+        let mut turns = prepared.turns.take();
+        let task = move |mut delivery: Delivery| {
+            let retried = take_over(&mut delivery, &failures);
             let (span, delivery) = (delivery.process_span(), Arc::new(delivery));
             let turn = turns.as_mut().map(|turns| turns.take(&delivery));
             let (handle, failures) = (handle.clone(), failures.clone());
             async move {
+                let attempt = || handling::run(&*handle, &delivery, time_limit);
                 // A closure, and a box for the rarer case: the task holds the future of `process` once, and stays small.
-                let work = || {
-                    process(&delivery, retried, &*handle, &failures, time_limit).instrument(span)
-                };
+                let work = || process(&delivery, retried, attempt, &failures).instrument(span);
                 match turn {
                     Some(turn) => {
                         Box::pin(turn.run(&delivery, work(), || failures.is_stopping())).await
@@ -330,8 +322,88 @@ impl Worker {
                 }
             }
         };
-        handling::each(&client, consume, tasks, handle, stop, Some(running)).await?;
-        setup.finish().await
+        prepared.consume(Acks::Plain, task, stop).await
+    }
+
+    /// Like [`run`](Self::run), but passes up to `size` messages to each call of the handler, in
+    /// the order of their delivery. The [guide](crate::guide::batches) has a whole program.
+    ///
+    /// A batch is handled when it is full, when its first message has waited for `wait`, or when
+    /// the worker stops. `wait` can be zero or [`Duration::MAX`]. A batch is never empty, and has no
+    /// message that is settled.
+    ///
+    /// If a call fails, panics or times out, the worker calls the handler again with each half of
+    /// the batch, the earlier one first, and so on. Only a failure of a message alone counts as an
+    /// attempt. **A call that fails must therefore have no effect, or ack the messages that it has
+    /// handled.** The halves leave those out. Later messages overtake a retry, even with
+    /// [`dead_letter_failures`](Self::dead_letter_failures).
+    ///
+    /// The [`concurrency`](Self::concurrency) counts calls of the handler, and is 1 by default. The
+    /// [`time_limit`](Self::time_limit) applies to each call. The default
+    /// [`prefetch`](Self::prefetch) has room for one batch more than the concurrency, up to 65,535
+    /// messages.
+    ///
+    /// At a stop, the worker handles the messages that it has received, until a call fails. It then
+    /// requeues the rest, which can change their order in a quorum queue. It parks those of a
+    /// stream, with the error of that call.
+    ///
+    /// # Quorum queues
+    /// A crash or a lost connection counts against the
+    /// [delivery limit](crate::guide::consuming#quorum-queues) of all prefetched messages. So does
+    /// a consumer timeout before RabbitMQ 4.3. A message that has used up half of its limit is
+    /// therefore handled alone and at once, and the next interruption
+    /// [lowers the prefetch](crate::guide::losses#messages-near-their-delivery-limit). While the
+    /// prefetch is low, a batch may not wait for `wait`. Full batches resume after such messages.
+    ///
+    /// A new process cannot know of earlier crashes, so the worker starts with a prefetch of 1, and
+    /// replaces its consumer when a message arrives for the first time. Until then, it handles a
+    /// message alone after two failed deliveries. This guard
+    /// [has limits](crate::guide::batches#a-message-that-crashes-the-process), so **give the queue
+    /// a dead-letter exchange**.
+    ///
+    /// # Errors
+    /// As `run`. Also fails at once if `size` is 0 or above the prefetch, or with
+    /// [`ordered_by`](Self::ordered_by).
+    ///
+    /// # Cancel safety
+    /// Dropping the future stops the handlers. The broker redelivers the messages that were being
+    /// collected or handled.
+    pub async fn run_batches<F, E>(
+        mut self,
+        size: u16,
+        wait: Duration,
+        handle: impl Fn(Vec<Arc<Delivery>>) -> F + Send + Sync + 'static,
+        stop: impl Future<Output = ()>,
+    ) -> Result<(), Error>
+    where
+        F: Future<Output = Result<(), E>> + Send + 'static,
+        E: Display + Send + 'static,
+    {
+        let batching = Batching {
+            size,
+            wait,
+            concurrency: self.concurrent_batches,
+        };
+        if self.key_of.is_some() {
+            let error = "batches cannot be ordered by a key: a concurrency of 1 keeps their order";
+            return Err(Error::other(error));
+        }
+        // Each prefetched message gets a task, and the prefetch defaults to the number of tasks.
+        self.handling.concurrency = batching.prefetch(self.handling.consume.prefetch)?;
+        let handler = batches::handler(handle, self.handling.time_limit);
+        let connections = self.client.consume.connections.clone();
+        let Some((prepared, stop)) = start_unless_stopped(&connections, self.prepare(), stop).await
+        else {
+            return Ok(());
+        };
+        let prepared = prepared?;
+
+        let (collector, mut callers) = batching.start(handler, prepared.failures.clone());
+        let task = move |delivery| collector.task(delivery);
+        let result = prepared.consume(Acks::InBatches, task, stop).await;
+        // As after `run`, the handler and all that it owns are dropped by now.
+        callers.shutdown().await;
+        result
     }
 
     fn prepare(self) -> Boxed<'static, Result<Prepared, Error>> {
@@ -339,6 +411,7 @@ impl Worker {
             let Worker {
                 client,
                 handling,
+                concurrent_batches: _,
                 schedule,
                 dead_letters,
                 parks_in_quorum,
@@ -395,7 +468,6 @@ impl Worker {
             Ok(Prepared {
                 client,
                 consume,
-                time_limit: handling.time_limit,
                 tasks: (tasks, door.unwrap_or_default()),
                 turns,
                 running,
@@ -410,13 +482,40 @@ impl Worker {
 struct Prepared {
     client: WorkerState,
     consume: Consume,
-    time_limit: Option<Duration>,
     tasks: (u16, Door),
     turns: Option<Turns>,
     /// Dropping it tells `failures` that the worker stops.
     running: mpsc::Receiver<()>,
     failures: Arc<Failures>,
     setup: Setup,
+}
+
+impl Prepared {
+    /// Spawns `task` for each delivery until the stop, and waits for these tasks.
+    async fn consume<F: Future<Output = ()> + Send + 'static>(
+        self,
+        acks: Acks,
+        task: impl FnMut(Delivery) -> F + Send + 'static,
+        stop: impl Future<Output = ()>,
+    ) -> Result<(), Error> {
+        let Prepared {
+            client,
+            consume,
+            tasks,
+            running,
+            mut setup,
+            ..
+        } = self;
+        let stop = async {
+            tokio::select! {
+                biased;
+                () = stop => {}
+                () = setup.refused() => {}
+            }
+        };
+        handling::each(&client, consume, acks, tasks, task, stop, Some(running)).await?;
+        setup.finish().await
+    }
 }
 
 /// Fails unless `queue` can have queues for its failed messages.
@@ -440,33 +539,4 @@ fn warn_if_retries_can_be_dropped(client: &ConsumeState, consume: &Consume) {
              matches that: bind that key too, or give a new queue a dead_letter_routing_key"
         );
     }
-}
-
-async fn process<H, F, E>(
-    delivery: &Arc<Delivery>,
-    mut retried: i64,
-    handle: &H,
-    failures: &Failures,
-    time_limit: Option<Duration>,
-) where
-    H: Fn(Arc<Delivery>) -> F + Send + Sync + 'static,
-    F: Future<Output = Result<(), E>> + Send + 'static,
-    E: Display + Send + 'static,
-{
-    if retried > 0 && failures.parks_unhandled(delivery, retried).await {
-        delivery.ack();
-        return;
-    }
-    loop {
-        delivery.set_attempt(retried.saturating_add(1).try_into().unwrap_or(u32::MAX));
-        let Err(failed) = handling::run(handle, delivery, time_limit).await else {
-            break;
-        };
-        if !failures.retries_in_worker(delivery, &failed, retried).await {
-            break;
-        }
-        retried += 1;
-    }
-    // This sends nothing if the delivery is settled already.
-    delivery.ack();
 }

@@ -11,7 +11,7 @@ use super::progress::{Fate, Progress, Settled, Verdict};
 use super::spans::{fail_process_span, fail_span};
 use crate::api;
 use crate::client::consume::delivery_limit;
-use crate::client::consume::feed::Source;
+use crate::client::consume::feed::{Acks, Source};
 use crate::client::consume::state::ConsumeState;
 use crate::client::consume::stream::IsStream;
 use crate::client::metrics::snapshot::Failure;
@@ -130,6 +130,10 @@ impl Received {
 
     #[cold]
     fn note_ack_near_limit(&self) {
+        // The quick acks of messages that went alone must not raise the prefetch for the next ones.
+        if self.source.feed.acks == Acks::InBatches {
+            return;
+        }
         let facts: QueueFacts = self.client.topology.facts(self.queue());
         if delivery_limit::allows_more(self.since.elapsed(), self.message.delivery_count(), facts) {
             let Source { feed, key, .. } = &*self.source;

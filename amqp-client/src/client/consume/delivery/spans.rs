@@ -14,7 +14,7 @@ pub(super) fn fail_process_span(failure: Failure) {
     }
 }
 
-pub(super) fn fail_span(span: &Span, kind: &'static str) {
+pub(in crate::client) fn fail_span(span: &Span, kind: &'static str) {
     span.record("error.type", kind);
     span.record("otel.status_code", "error");
 }

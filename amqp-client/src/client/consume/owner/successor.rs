@@ -188,7 +188,7 @@ impl Owner {
     /// How many unsettled deliveries on its channel prove that a consumer's limit is full.
     fn unsettled_when_full(&self, source: &Source) -> usize {
         let limit = |source: &Source| usize::from(source.consume.prefetch);
-        if self.feed.acks == Acks::Plain {
+        if self.feed.acks != Acks::InTransactions {
             return limit(source);
         }
         let earlier: u64 = source.ask(Window::held_of_others);

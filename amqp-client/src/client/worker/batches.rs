@@ -1,0 +1,139 @@
+//! Passes the messages of a worker to its handler in batches.
+//!
+//! ```text
+//!  task of a message --- Entry ---> caller: collects a batch, calls the handler, splits the batch
+//!          ^                           |
+//!          +------- its result --------+
+//! ```
+//!
+//! As without batches, each message has a task that acks, retries or parks it. In place of calling
+//! the handler, that task awaits the message's result from a *caller*. There is one caller for each
+//! unit of concurrency.
+
+mod caller;
+mod entry;
+
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{Mutex, mpsc};
+use tokio::task::JoinSet;
+use tracing::{Instrument, Span};
+
+use self::caller::Caller;
+use self::entry::{Entry, Receipt};
+use super::attempts::{process, take_over};
+use super::failure::Failed;
+use super::handling;
+use super::retries::Failures;
+use crate::boxed::Boxed;
+use crate::client::consume::delivery::Delivery;
+use crate::error::Error;
+
+/// The application's handler, with its time limit. The box keeps the callers from being generic.
+pub(super) type Handler =
+    Arc<dyn Fn(Vec<Arc<Delivery>>) -> Boxed<'static, Result<(), Failed>> + Send + Sync>;
+
+pub(super) fn handler<F, E>(
+    handle: impl Fn(Vec<Arc<Delivery>>) -> F + Send + Sync + 'static,
+    time_limit: Option<Duration>,
+) -> Handler
+where
+    F: Future<Output = Result<(), E>> + Send + 'static,
+    E: Display + Send + 'static,
+{
+    let handle = Arc::new(handle);
+    Arc::new(move |batch| {
+        let handle = handle.clone();
+        Box::pin(async move { handling::call(|| handle(batch), time_limit).await })
+    })
+}
+
+/// The options of `run_batches`.
+#[derive(Clone, Copy)]
+pub(super) struct Batching {
+    pub(super) size: u16,
+    pub(super) wait: Duration,
+    pub(super) concurrency: u16,
+}
+
+impl Batching {
+    /// Checks the prefetch that the application has asked for. 0 stands for the default.
+    pub(super) fn prefetch(self, requested: u16) -> Result<u16, Error> {
+        let prefetch = match requested {
+            0 => self.size.saturating_mul(self.concurrency.saturating_add(1)),
+            _ => requested,
+        };
+        if !(1..=prefetch).contains(&self.size) {
+            let error = "the size of a batch must be at least 1, and at most the prefetch";
+            return Err(Error::other(error));
+        }
+        Ok(prefetch)
+    }
+
+    /// Returns the collector, and the tasks of the callers.
+    pub(super) fn start(
+        self,
+        handler: Handler,
+        failures: Arc<Failures>,
+    ) -> (Collector, JoinSet<()>) {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        let receiver = Arc::new(Mutex::new(receiver));
+        let run_caller = |_| {
+            let caller = Caller {
+                entries: receiver.clone(),
+                batching: self,
+                handler: handler.clone(),
+                failures: failures.clone(),
+                last_failure: None,
+            };
+            caller.run().in_current_span()
+        };
+        let callers = (0..self.concurrency).map(run_caller).collect();
+
+        let collector = Collector {
+            entries: sender,
+            failures,
+        };
+        (collector, callers)
+    }
+}
+
+/// Takes messages to the callers.
+#[derive(Clone)]
+pub(super) struct Collector {
+    /// A task has at most one entry, so the number of tasks limits the length of this channel.
+    entries: mpsc::UnboundedSender<Entry>,
+    failures: Arc<Failures>,
+}
+
+impl Collector {
+    /// Returns the task of a message.
+    pub(super) fn task(&self, mut delivery: Delivery) -> impl Future<Output = ()> + use<> {
+        let retried = take_over(&mut delivery, &self.failures);
+        let span = delivery.process_span();
+        let delivery = Arc::new(delivery);
+        // Tasks start in any order, so a new message is added now. A retry has lost its place in
+        // the order anyway, and may only be due for parking.
+        let mut first = (retried == 0).then(|| self.add(&delivery, &span));
+
+        let collector = self.clone();
+        async move {
+            let attempt = || {
+                let added = first.take();
+                let receipt = added.unwrap_or_else(|| collector.add(&delivery, &span));
+                receipt.result(&delivery)
+            };
+            let attempts = process(&delivery, retried, attempt, &collector.failures);
+            attempts.instrument(span.clone()).await;
+        }
+    }
+
+    fn add(&self, delivery: &Arc<Delivery>, span: &Span) -> Receipt {
+        let (entry, receipt) = Entry::new(delivery.clone(), span.clone());
+        // Without callers the entry is dropped, which the receipt tells.
+        let _ = self.entries.send(entry);
+        receipt
+    }
+}
