@@ -26,10 +26,29 @@ struct Desk {
     reader: u64,
     concurrency: u16,
     is_ordered: bool,
-    /// The messages whose handlers run, by a number for each call.
+    batches: Option<Batches>,
+    /// For each call that runs, a number and its first message.
     running: Mutex<BTreeSet<(u64, usize)>>,
     /// When the last handler has ended, or the program has asked for the stop.
     busy_until: AtomicU64,
+}
+
+/// The arguments of `run_batches`.
+#[derive(Clone, Copy)]
+struct Batches {
+    size: u16,
+    wait: Duration,
+}
+
+impl Batches {
+    /// About a third of the workers take batches.
+    fn choose(seed: u64, reader: u64) -> Option<Self> {
+        let mut random = Random::of(seed, "batches", reader);
+        random.chance(300).then(|| Batches {
+            size: random.pick(&[1, 2, 5, 20]),
+            wait: Duration::from_millis(random.pick(&[0, 20, 500])),
+        })
+    }
 }
 
 /// A handler that runs.
@@ -54,12 +73,14 @@ pub(super) async fn worker(mut user: User, queue: usize, stay: Stay) {
     let planned = &stage.plan.queues[queue];
     loop {
         let (reader, consume) = enrol(&mut user, queue, stay, Consume::new(&planned.name));
+        let batches = Batches::choose(stage.seed, reader);
         let desk = Arc::new(Desk {
             stage: stage.clone(),
             queue,
             reader,
             concurrency: user.random.pick(&[1, 3, 10]),
-            is_ordered: user.random.chance(250),
+            is_ordered: user.random.chance(250) && batches.is_none(),
+            batches,
             running: Mutex::default(),
             busy_until: AtomicU64::default(),
         });
@@ -84,7 +105,13 @@ pub(super) async fn worker(mut user: User, queue: usize, stay: Stay) {
             stage.begin(Cause::Stop, Target::Reader(reader));
         };
         let shared: Arc<Desk> = desk.clone();
-        let run = worker.run(move |delivery| handle(shared.clone(), delivery), stop);
+        let handle = move |batch| handle(shared.clone(), batch);
+        let run = async {
+            match batches {
+                Some(Batches { size, wait }) => worker.run_batches(size, wait, handle, stop).await,
+                None => worker.run(move |one| handle(vec![one]), stop).await,
+            }
+        };
         let has_run: bool = run_to_its_end(&mut user, "a worker", run).await;
         if has_run && !user.service.closing.is_set() {
             let since: u64 = desk.busy_until.load(Relaxed);
@@ -147,31 +174,42 @@ async fn replay(user: &mut User, queue: usize) {
     }
 }
 
-async fn handle(desk: Arc<Desk>, delivery: Arc<Delivery>) -> Result<(), HandlerError> {
-    let (stage, id, attempt) = (&desk.stage, id_of(delivery.body()), delivery.attempt());
-    stage.note(format_args!(
-        "message {id}: attempt {attempt} by reader {}",
-        desk.reader
-    ));
+/// Handles a batch or a single message, as one transaction.
+async fn handle(desk: Arc<Desk>, batch: Vec<Arc<Delivery>>) -> Result<(), HandlerError> {
+    let stage = &desk.stage;
+    let ids = Vec::from_iter(batch.iter().map(|delivery| id_of(delivery.body())));
+    for (id, delivery) in ids.iter().zip(&batch) {
+        let (attempt, reader) = (delivery.attempt(), desk.reader);
+        stage.note(format_args!(
+            "message {id}: attempt {attempt} by reader {reader}"
+        ));
+        desk.check(delivery, *id);
+    }
     has_started(stage, desk.queue, desk.reader);
-    let running = desk.begin(&delivery, id);
-    let planned = &stage.plan.queues[desk.queue];
+    let running = desk.begin(&ids);
+
+    if stage.calm.is_set() {
+        sleep(Duration::ZERO).await;
+    } else {
+        let mut random = Random::of(stage.seed, "handler", running.key.0);
+        let longest = random.pick(&[0, 20, 20, 300, 2500]);
+        sleep(random.millis(longest)).await;
+        for delivery in &batch {
+            let result = make_trouble(&desk, delivery).await;
+            result.inspect_err(|_| desk.note_failure(batch.len()))?;
+        }
+    }
+    for id in ids {
+        stage.handled(id, desk.reader);
+    }
+    Ok(())
+}
+
+async fn make_trouble(desk: &Desk, delivery: &Delivery) -> Result<(), HandlerError> {
+    let (stage, id, attempt) = (&desk.stage, id_of(delivery.body()), delivery.attempt());
+    let can_refuse = stage.plan.queues[desk.queue].kind != Kind::Stream;
     // The same message always has the same trouble.
-    let trouble = Random::of(stage.seed, "trouble", id as u64).index(24);
-    let mut random = Random::of(stage.seed, "handler", running.key.0);
-    let trouble = if stage.calm.is_set() {
-        usize::MAX
-    } else {
-        trouble
-    };
-    let longest = if trouble == usize::MAX {
-        0
-    } else {
-        random.pick(&[0, 20, 20, 300, 2500])
-    };
-    sleep(random.millis(longest)).await;
-    let can_refuse = planned.kind != Kind::Stream;
-    match trouble {
+    match Random::of(stage.seed, "trouble", id as u64).index(24) {
         0 => return Err(HandlerError::permanent("as planned")),
         1 => {}
         2..5 if attempt == 1 => {}
@@ -193,44 +231,63 @@ async fn handle(desk: Arc<Desk>, delivery: Arc<Delivery>) -> Result<(), HandlerE
             stage.requeues(id);
             let _ = delivery.requeue();
         }
-        _ => {
-            stage.handled(id, desk.reader);
-            return Ok(());
-        }
+        _ => return Ok(()),
     }
     Err(std::io::Error::other("as planned").into())
 }
 
 impl Desk {
-    /// Checks what a worker promises its handlers.
-    fn begin(self: &Arc<Self>, delivery: &Delivery, id: usize) -> Running {
+    fn complain(&self, id: usize, what: &str) {
+        let fault = format_args!("the handler of message {id} {what}");
+        self.stage.fault(fault);
+    }
+
+    /// Checks what a worker promises about each message.
+    fn check(&self, delivery: &Delivery, id: usize) {
         let (stage, planned) = (&self.stage, &self.stage.plan.queues[self.queue]);
-        let complain = |what: &str| stage.fault(format_args!("the handler of message {id} {what}"));
+        if delivery.verdict().is_some() {
+            self.complain(id, "gets a settled message");
+        }
+        if delivery.exchange().as_bytes() != stage.ledger().messages[id].exchange.as_bytes() {
+            self.complain(id, "does not see its first exchange");
+        }
+        if delivery.attempt() as usize > planned.retries.as_ref().map_or(0, Vec::len) + 1 {
+            self.complain(id, "has too many attempts");
+        }
+        if delivery.attempt() > 1 {
+            stage.saw("retry");
+        }
+    }
+
+    /// Checks what a worker promises about each call.
+    fn begin(self: &Arc<Self>, ids: &[usize]) -> Running {
+        let id = *ids.first().expect("no batch is empty");
+        if ids.len() > self.batches.map_or(1, |batches| batches.size).into() {
+            self.complain(id, "gets too many messages");
+        }
+
         let mut running = self.running.lock().unwrap();
         if running.len() >= self.concurrency.into() {
-            complain("exceeds the concurrency");
+            self.complain(id, "exceeds the concurrency");
         }
         if self.is_ordered
             && running
                 .iter()
                 .any(|(_, other)| key_of(*other) == key_of(id))
         {
-            complain("runs beside another one of its key");
+            self.complain(id, "runs beside another one of its key");
         }
-        if delivery.exchange().as_bytes() != stage.ledger().messages[id].exchange.as_bytes() {
-            complain("does not see its first exchange");
-        }
-        if delivery.attempt() as usize > planned.retries.as_ref().map_or(0, Vec::len) + 1 {
-            complain("has too many attempts");
-        }
-        if delivery.attempt() > 1 {
-            stage.saw("retry");
-        }
-        let key = (stage.number(), id);
+        let key = (self.stage.number(), id);
         running.insert(key);
         Running {
             desk: self.clone(),
             key,
+        }
+    }
+
+    fn note_failure(&self, messages: usize) {
+        if messages > 1 {
+            self.stage.saw("batch fails");
         }
     }
 }

@@ -65,6 +65,7 @@ pub(crate) const REACHED: &[&str] = &[
     "backlog taken by gets",
     "backlog with large messages",
     "bad confirms",
+    "batch fails",
     "binding dropped",
     "call dropped",
     "call not polled",

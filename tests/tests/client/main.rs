@@ -38,6 +38,7 @@ macro_rules! on_each_stage {
     };
 }
 
+mod batches;
 mod chaos;
 mod cluster;
 mod consuming;

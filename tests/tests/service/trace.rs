@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use amqp_client::client::Delivery;
 use amqp_client::{
@@ -173,6 +174,57 @@ async fn exactly_the_failed_operations_have_the_status_error() {
             "get missing: ChannelClosed",
             "process work: rejected",
             "ack work: comes_again",
+        ]
+    );
+}
+
+#[tokio::test]
+async fn each_call_for_a_batch_has_a_span_that_links_to_its_messages() {
+    let exporter = InMemorySpanExporter::default();
+    let _guard = record(&exporter, LevelFilter::INFO);
+    let (broker, client) = stage().await;
+    for body in ["tea", "poison"] {
+        let order = message(body).message_id(body);
+        client.publisher().publish("", "work", order).await.unwrap();
+    }
+    let handle = async |batch: Vec<Arc<Delivery>>| {
+        tracing::info_span!("INSERT").in_scope(|| {});
+        match batch.iter().any(|order| order.body() == b"poison") {
+            true => Err("no"),
+            false => Ok(()),
+        }
+    };
+    let stop = async { drop(broker.queue("work.parked").wait_for(1).await) };
+    let worker = client.worker("work").retries(0, Duration::ZERO);
+    let run = worker.run_batches(2, Duration::MAX, handle, stop);
+    soon("the worker", run).await.unwrap();
+
+    let spans = exporter.get_finished_spans().unwrap();
+    let with_id = |id| {
+        let mut spans = spans.iter();
+        spans
+            .find(|span| span.span_context.span_id() == id)
+            .unwrap()
+    };
+    let describe = |span: &SpanData, key| {
+        let error = attribute(span, "error.type").unwrap_or("ok".into());
+        format!("{} {} {error}", span.name, attribute(span, key).unwrap())
+    };
+    let inserts = spans.iter().filter(|span| span.name == "INSERT");
+    let calls = inserts.map(|insert| {
+        let call = with_id(insert.parent_span_id);
+        let links = call.links.iter();
+        let messages = links.map(|link| with_id(link.span_context.span_id()));
+        let messages = messages.map(|span| describe(span, "messaging.message.id"));
+        let call = describe(call, "messaging.batch.message_count");
+        format!("{call}: {}", Vec::from_iter(messages).join(", "))
+    });
+    assert_eq!(
+        Vec::from_iter(calls),
+        [
+            "batch 2 error: process work tea ok, process work poison error",
+            "batch 1 ok: process work tea ok",
+            "batch 1 error: process work poison error",
         ]
     );
 }

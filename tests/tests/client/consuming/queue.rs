@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use amqp_client::client::{Client, ClientEvent, Delivery, Subscription, Worker};
 use amqp_client::{
-    ConfirmChannel, ConnectOptions, Connection, Consume, Message, QueueDeclare, QueueDelete,
+    ConfirmChannel, ConnectOptions, Connection, Consume, Error, Message, QueueDeclare, QueueDelete,
     QueueType, StreamOffset, Topology,
 };
 use amqp_test_support::wait;
 use amqp_tests::proxy::Ending;
 use amqp_tests::{Broker, Proxy, Version};
+use futures_util::future::BoxFuture;
 use tokio::sync::{broadcast, oneshot};
 use tokio::task::JoinHandle;
 
@@ -298,13 +299,22 @@ impl Running {
     where
         F: Future<Output = Result<(), &'static str>> + Send + 'static,
     {
+        Running::spawn(|stop| worker.run(handle, stop)).await
+    }
+
+    /// `run` gets the future that stops the worker. Returns when the worker consumes.
+    pub(crate) async fn spawn<F>(run: impl FnOnce(BoxFuture<'static, ()>) -> F) -> Self
+    where
+        F: Future<Output = Result<(), Error>> + Send + 'static,
+    {
         let (stop, stopped) = oneshot::channel();
         let (polled, is_polled) = oneshot::channel();
         let stopped = async {
             polled.send(()).unwrap();
             let _ = stopped.await;
         };
-        let task = tokio::spawn(async { worker.run(handle, stopped).await.unwrap() });
+        let run = run(Box::pin(stopped));
+        let task = tokio::spawn(async { run.await.unwrap() });
         soon("the worker", is_polled).await.unwrap();
         Running { stop, task }
     }
@@ -313,6 +323,17 @@ impl Running {
     pub(crate) fn stop(self) -> impl Future<Output = ()> {
         drop(self.stop);
         async { soon("the end of the worker", self.task).await.unwrap() }
+    }
+
+    /// Waits for a worker that ends without its stop.
+    pub(crate) async fn ended(self) {
+        soon("the end of the worker", self.task).await.unwrap();
+    }
+
+    /// Drops the future of the worker.
+    pub(crate) async fn abort(self) {
+        self.task.abort();
+        assert!(self.task.await.unwrap_err().is_cancelled());
     }
 }
 
@@ -331,9 +352,13 @@ impl<T: Clone> Seen<T> {
         self.0.lock().unwrap().push(item);
     }
 
+    pub(crate) fn all(&self) -> Vec<T> {
+        self.0.lock().unwrap().clone()
+    }
+
     /// Returns all items as soon as there are `count` or more.
     pub(crate) async fn at_least(&self, count: usize) -> Vec<T> {
         until("the handlers", || self.0.lock().unwrap().len() >= count).await;
-        self.0.lock().unwrap().clone()
+        self.all()
     }
 }

@@ -28,20 +28,21 @@ pub(super) async fn work(mut actor: Actor, client: Client) -> Option<()> {
     let is_dropped = actor.one_in(6);
     let stop_after = actor.rng.usize(..2 * MESSAGES).min(MESSAGES);
     let handler = Handler::new(actor.fork(), account_for_work(&actor, is_dropped));
+    let calls = Calls::choose(&mut actor);
     let worker = choose_worker(&mut actor, client);
 
     let mut seen = handler.seen.subscribe();
-    let handle = move |delivery| handler.clone().handle(delivery);
+    let handle = move |batch| handler.clone().handle(batch);
     let stop = async { drop(seen.wait_for(|seen| seen.len() >= stop_after).await) };
     if is_dropped {
         tokio::select! {
-            _ = worker.run(handle, pending()) => {}
+            _ = calls.run(worker, handle, pending()) => {}
             () = stop => {}
         }
         return None;
     }
     let world = &actor.world;
-    world.accept(worker.run(handle, stop).await)?;
+    world.accept(calls.run(worker, handle, stop).await)?;
 
     let was_asked_to_stop = seen.borrow().len() >= stop_after;
     let was_closed = world.is_closing() && world.plan.ending != Ending::EndRuntime;
@@ -58,13 +59,44 @@ pub(super) async fn work(mut actor: Actor, client: Client) -> Option<()> {
 }
 
 fn choose_worker(actor: &mut Actor, client: Client) -> Worker {
-    let worker = client
+    client
         .worker(&actor.queue)
         .concurrency(actor.rng.u16(1..5))
-        .retries(1, Duration::from_millis(5));
-    match actor.one_in(3) {
-        true => worker.ordered_by(|delivery| number(delivery.body()) % 2),
-        false => worker,
+        .retries(1, Duration::from_millis(5))
+}
+
+/// How a worker calls its handler.
+#[derive(Clone, Copy)]
+enum Calls {
+    InAnyOrder,
+    ByKey,
+    InBatches { size: u16, wait: Duration },
+}
+
+impl Calls {
+    fn choose(actor: &mut Actor) -> Self {
+        let in_batches = Calls::InBatches {
+            size: actor.rng.u16(1..8),
+            wait: Duration::from_millis(actor.rng.u64(..5)),
+        };
+        let choices = [Calls::InAnyOrder, Calls::ByKey, in_batches];
+        actor.rng.choice(choices).unwrap()
+    }
+
+    async fn run<F: Future<Output = Result<(), &'static str>> + Send + 'static>(
+        self,
+        worker: Worker,
+        handle: impl Fn(Vec<Arc<Delivery>>) -> F + Send + Sync + 'static,
+        stop: impl Future<Output = ()>,
+    ) -> Result<(), Error> {
+        let worker = match self {
+            Calls::InAnyOrder => worker,
+            Calls::ByKey => worker.ordered_by(|delivery| number(delivery.body()) % 2),
+            Calls::InBatches { size, wait } => {
+                return worker.run_batches(size, wait, handle, stop).await;
+            }
+        };
+        worker.run(move |one| handle(vec![one]), stop).await
     }
 }
 
@@ -93,17 +125,21 @@ impl Handler {
         })
     }
 
-    async fn handle(self: Arc<Self>, delivery: Arc<Delivery>) -> Result<(), &'static str> {
+    /// Handles all of a batch, or nothing.
+    async fn handle(self: Arc<Self>, batch: Vec<Arc<Delivery>>) -> Result<(), &'static str> {
         let mut actor = self.actor.lock().unwrap().fork();
         actor.dawdle().await;
         actor.world.step();
 
-        let number = number(delivery.body());
-        let fails = delivery.attempt() <= self.failures[number];
+        let numbers = Vec::from_iter(batch.iter().map(|delivery| number(delivery.body())));
+        let mut attempts = numbers.iter().zip(&batch);
+        let fails = attempts.any(|(number, delivery)| delivery.attempt() <= self.failures[*number]);
         if !fails {
-            self.handled.add(number);
+            numbers.iter().for_each(|number| self.handled.add(*number));
         }
-        self.seen.send_modify(|seen| _ = seen.insert(number));
+        if !fails || batch.len() == 1 {
+            self.seen.send_modify(|seen| seen.extend(numbers));
+        }
         if fails { Err("no") } else { Ok(()) }
     }
 }

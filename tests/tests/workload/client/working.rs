@@ -1,4 +1,4 @@
-//! Reads with a `Worker`, whose handlers publish results, and fail now and then.
+//! Reads with a `Worker`, with or without batches. Its handlers publish results, and fail now and then.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -14,47 +14,56 @@ use crate::queues::Kind;
 pub(super) async fn run(service: &Arc<Service>, quota: usize, mut rng: Rng) -> Result<(), Error> {
     let name = &service.queue.name;
     let (id, consume) = service.begin(Consume::new(name), &mut rng);
+    let prefetch = service.random_prefetch(&mut rng);
+    let largest_batch = if prefetch == 0 { 30 } else { prefetch };
+    let batch_size = rng.bool().then(|| rng.u16(1..=largest_batch));
+    let wait = Duration::from_millis(rng.choice([0, 5, 50]).unwrap());
     let worker = service
         .program
         .client
         .worker(name)
         .consume_options(|_| consume)
         .concurrency(rng.choice([1, 4, 20]).unwrap())
-        .prefetch(service.random_prefetch(&mut rng))
+        .prefetch(prefetch)
         .retries(3, Duration::from_millis(10));
     let handler = Arc::new(Handler {
         service: service.clone(),
-        calls: AtomicUsize::new(0),
+        messages: AtomicUsize::new(0),
         rng: Mutex::new(rng),
     });
     let stop = async {
-        until(|| handler.calls.load(Ordering::Relaxed) >= quota || service.should_leave()).await;
+        until(|| handler.messages.load(Ordering::Relaxed) >= quota || service.should_leave()).await;
         service.end(id);
     };
     let handler = handler.clone();
-    worker
-        .run(move |delivery| handler.clone().call(delivery), stop)
-        .await
+    let handle = move |batch| handler.clone().call(batch);
+    match batch_size {
+        Some(size) => worker.run_batches(size, wait, handle, stop).await,
+        None => worker.run(move |one| handle(vec![one]), stop).await,
+    }
 }
 
 struct Handler {
     service: Arc<Service>,
-    calls: AtomicUsize,
+    /// How many the calls have got.
+    messages: AtomicUsize,
     rng: Mutex<Rng>,
 }
 
 impl Handler {
-    /// Fails only a first attempt, so that no message is parked.
-    async fn call(self: Arc<Self>, delivery: Arc<Delivery>) -> Result<(), &'static str> {
-        self.calls.fetch_add(1, Ordering::Relaxed);
+    /// Fails only for a first attempt, so that no message is parked. Such a call has no effect.
+    async fn call(self: Arc<Self>, batch: Vec<Arc<Delivery>>) -> Result<(), &'static str> {
+        self.messages.fetch_add(batch.len(), Ordering::Relaxed);
         let mut rng = self.rng.lock().unwrap().fork();
-        if self.service.queue.kind != Kind::Stream && delivery.attempt() == 1 && rng.u8(..20) == 0 {
+        let fails = |delivery: &Arc<Delivery>| delivery.attempt() == 1 && rng.u8(..20) == 0;
+        if self.service.queue.kind != Kind::Stream && batch.iter().any(fails) {
             return Err("the first attempt fails");
         }
         let verdict = &self.service.program.seed.verdict;
-        verdict
-            .require(0, "a handler", self.handle(&delivery, rng))
-            .await;
+        for delivery in &batch {
+            let handling = self.handle(delivery, rng.fork());
+            verdict.require(0, "a handler", handling).await;
+        }
         Ok(())
     }
 

@@ -1,0 +1,10 @@
+//! `Worker::run_batches`. Its rules are tested in virtual time, and what depends on the broker also
+//! on RabbitMQ.
+
+mod collecting;
+mod database;
+mod delivery_limit;
+mod failures;
+mod generated;
+mod on_each_queue;
+mod simulated;
