@@ -10,6 +10,7 @@
 //! | consume, and handle each message once | [`consuming`] |
 //! | avoid losing messages that a queue has confirmed | [`losses`] |
 //! | run handlers, and retry the messages that fail | [`retries`] |
+//! | handle many messages at once, as for a database | [`batches`] |
 //! | deliver a message later | [`delays`] |
 //! | send a request to another service, and wait for the reply | [`requests`] |
 //! | survive lost connections, and stop without losing work | [`running`] |
@@ -48,6 +49,7 @@ macro_rules! pages {
 pages! {
     outbox losses retries requests running security testing tuning queues brokers symptoms
     guarantees clusters channels without_tokio protocol from_lapin from_amqprs production delays
+    batches
 }
 
 // Some programs on these pages need the feature `serde`.

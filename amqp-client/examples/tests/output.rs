@@ -106,7 +106,10 @@ struct RunningExample {
 
 impl RunningExample {
     fn start(program: &str, broker: &Broker) -> RunningExample {
-        let mut command = Command::new(program);
+        RunningExample::spawn(&mut Command::new(program), broker)
+    }
+
+    fn spawn(command: &mut Command, broker: &Broker) -> RunningExample {
         command.env("AMQP_URL", broker.url()).stdout(Stdio::piped());
         let mut process = command.spawn().unwrap();
         let lines = BufReader::new(process.stdout.take().unwrap()).lines();
@@ -160,6 +163,34 @@ async fn worker() {
     assert!(worker.process.wait().unwrap().success());
     let jobs = broker.queue("jobs");
     assert_eq!((jobs.ready(), jobs.unacked()), (0, 0));
+}
+
+/// The second run publishes the same readings again.
+#[cfg(unix)]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn batches() {
+    let broker = Broker::start().await.unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    for run in 1..=2 {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_batches"));
+        let mut example = RunningExample::spawn(command.current_dir(&folder), &broker);
+        let mut stored = 0;
+        while stored < 999 {
+            let line = example.line();
+            let size = line.strip_prefix("stored a batch of ").unwrap();
+            stored += size.parse::<u32>().unwrap();
+        }
+        let parked = broker.queue("readings.parked").wait_for(run).await.unwrap();
+        assert!(parked.iter().all(|message| message.body() == b"warm"));
+        example.signal("-INT");
+        assert!(example.process.wait().unwrap().success());
+
+        let readings = broker.queue("readings");
+        assert_eq!((readings.ready(), readings.unacked()), (0, 0));
+        let database = rusqlite::Connection::open(folder.path().join("readings.db")).unwrap();
+        let rows = database.query_row("SELECT count(*) FROM readings", [], |row| row.get(0));
+        assert_eq!((stored, rows), (999, Ok(999)));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -253,6 +284,7 @@ fn delay() {
 #[test]
 fn every_program_tells_its_version() {
     for program in [
+        env!("CARGO_BIN_EXE_batches"),
         env!("CARGO_BIN_EXE_delay"),
         env!("CARGO_BIN_EXE_idempotent"),
         env!("CARGO_BIN_EXE_lab_duplicate"),
