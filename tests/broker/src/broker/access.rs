@@ -6,6 +6,7 @@ use amqp_codec::ReplyCode;
 use regex_lite::Regex;
 
 use super::hashes::Password;
+use super::pattern::Permission;
 use super::refusal::Refusal;
 
 /// The users of a broker.
@@ -38,7 +39,7 @@ pub struct Permissions {
 }
 
 /// The names that a user may use. `None` stands for all names.
-type Pattern = Option<Regex>;
+type Pattern = Option<Permission>;
 
 /// The permission that an operation needs.
 #[derive(Debug, Clone, Copy)]
@@ -63,14 +64,15 @@ impl Permissions {
     /// # Errors
     /// One of them is not a regular expression.
     pub fn new(configure: &str, write: &str, read: &str) -> Result<Self, regex_lite::Error> {
+        let compile = |text| Regex::new(text).map(Permission::Compiled);
         Ok(Self::of(
-            Regex::new(configure)?,
-            Regex::new(write)?,
-            Regex::new(read)?,
+            compile(configure)?,
+            compile(write)?,
+            compile(read)?,
         ))
     }
 
-    pub(crate) fn of(configure: Regex, write: Regex, read: Regex) -> Self {
+    pub(crate) fn of(configure: Permission, write: Permission, read: Permission) -> Self {
         Self {
             configure: Some(configure),
             write: Some(write),
@@ -127,10 +129,7 @@ impl Users {
     pub(crate) fn enter(&self, name: &str, host: &str) -> Option<Access> {
         let permissions = &self.0.get(name)?.permissions;
         let permissions = permissions.get(host).or_else(|| permissions.get("*"))?;
-        Some(Access(Arc::new(Rights {
-            user: name.to_owned(),
-            permissions: permissions.clone(),
-        })))
+        Some(Access::new(name, permissions))
     }
 }
 
@@ -138,19 +137,29 @@ impl Users {
 #[derive(Debug, Clone)]
 pub(crate) struct Access(Arc<Rights>);
 
+/// A user's [`Permissions`], compiled.
 #[derive(Debug)]
 struct Rights {
     user: String,
-    permissions: Permissions,
+    configure: Option<Regex>,
+    write: Option<Regex>,
+    read: Option<Regex>,
 }
 
 impl Access {
+    fn new(user: &str, permissions: &Permissions) -> Self {
+        let compile = |pattern: &Pattern| pattern.as_ref().map(Permission::compile);
+        Self(Arc::new(Rights {
+            user: user.to_owned(),
+            configure: compile(&permissions.configure),
+            write: compile(&permissions.write),
+            read: compile(&permissions.read),
+        }))
+    }
+
     /// All rights, for the test itself.
     pub(crate) fn everything() -> Self {
-        Self(Arc::new(Rights {
-            user: "guest".to_owned(),
-            permissions: Permissions::all(),
-        }))
+        Self::new("guest", &Permissions::all())
     }
 
     pub(crate) fn user(&self) -> &str {
@@ -166,11 +175,10 @@ impl Access {
         default_exchange: &str,
         host: &str,
     ) -> Result<(), Refusal> {
-        let permissions = &self.0.permissions;
         let (pattern, right) = match right {
-            Right::Configure => (&permissions.configure, "configure"),
-            Right::Write => (&permissions.write, "write"),
-            Right::Read => (&permissions.read, "read"),
+            Right::Configure => (&self.0.configure, "configure"),
+            Right::Write => (&self.0.write, "write"),
+            Right::Read => (&self.0.read, "read"),
         };
         let Some(pattern) = pattern else {
             return Ok(());

@@ -1,7 +1,8 @@
 //! The policies of a definitions file, and the limits on its patterns.
 
 use amqp_broker::{Broker, DefinitionsError, Export, ExportedPolicy};
-use amqp_client::codec::{Table, Value as Field, table};
+use amqp_client::codec::{ReplyCode, Table, Value as Field, table};
+use amqp_client::{Connection, QueueDeclare};
 use serde_json::{Value, json};
 
 /// It backtracks without end on a name that has many `a` and then another letter.
@@ -13,6 +14,17 @@ fn policy(name: &str, pattern: &str, priority: i64) -> Value {
 
 fn names<'e>(policies: impl IntoIterator<Item = &'e ExportedPolicy>) -> Vec<&'e str> {
     policies.into_iter().map(|policy| &*policy.name).collect()
+}
+
+/// The reply code, if the broker refuses the declaration.
+async fn declare(url: &str, queue: &str) -> Option<ReplyCode> {
+    let connection = Connection::open(url).await.unwrap();
+    let channel = connection.open_channel().await.unwrap();
+    let declared = channel.queue_declare(QueueDeclare::new(queue).durable());
+    declared
+        .await
+        .err()
+        .map(|error| error.reply_code().unwrap())
 }
 
 #[test]
@@ -158,6 +170,24 @@ fn patterns_that_are_too_large_are_refused() {
         assert_eq!(Broker::builder().definitions(&permissions).err(), expected);
         assert_eq!(Export::read(&permissions).err(), None);
     }
+}
+
+/// Compiled, and with room for a match, these patterns would take more than 256 MiB together.
+#[tokio::test]
+async fn each_of_many_users_has_permissions_of_its_own() {
+    let users = (0..1000).map(|number| {
+        let pattern = format!(r"^(device-{number})\.([a-z]{{1,255}})(\.(a)|(b)|(c)|(d)|(e))?$");
+        let permissions = json!({"/": {"configure": pattern, "write": "", "read": ""}});
+        json!({"name": format!("u{number}"), "password": "p", "permissions": permissions})
+    });
+    let file = json!({"users": Vec::from_iter(users)});
+    let builder = Broker::builder().definitions(file.to_string()).unwrap();
+    let broker = builder.start().await.unwrap();
+
+    let url = format!("amqp://u999:p@{}", broker.address());
+    assert_eq!(declare(&url, "device-999.state").await, None);
+    let refusal = declare(&url, "device-998.state").await;
+    assert_eq!(refusal, Some(ReplyCode::ACCESS_REFUSED));
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod backtracking;
 mod bounds;
 mod linear;
 mod pcre;
+mod permission;
 mod prefilter;
 mod size;
 #[cfg(test)]
@@ -16,20 +17,20 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use fancy_regex::Expr;
-use regex_lite::Regex;
 
 use backtracking::Backtracking;
 use bounds::{MEMORY_MAX, NAME_MAX, NAME_STEPS_MAX, TEXT_MAX};
 pub(crate) use bounds::{PatternError, Verdict};
 use linear::Linear;
 use pcre::FinalNewline;
+pub(crate) use permission::Permission;
 use prefilter::{Fragments, Prefilter};
 
 /// Compiles the patterns of definitions within one limit on their memory. Equal patterns share it.
 #[derive(Clone, Default)]
 pub(crate) struct Compiler {
     policies: HashMap<String, Result<Pattern, PatternError>>,
-    permissions: HashMap<String, Result<Regex, PatternError>>,
+    permissions: HashMap<String, Result<Permission, PatternError>>,
     /// An estimate in bytes.
     memory: u64,
 }
@@ -45,14 +46,24 @@ impl Compiler {
     }
 
     /// A permission has the syntax of [`Permissions::new`](crate::Permissions::new).
-    pub(crate) fn permission(&mut self, text: &str) -> Result<Regex, PatternError> {
+    pub(crate) fn permission(&mut self, text: &str) -> Result<Permission, PatternError> {
         if let Some(known) = self.permissions.get(text) {
             return known.clone();
         }
+        let permission = self.new_permission(text);
+        self.permissions.insert(text.to_owned(), permission.clone());
+        permission
+    }
+
+    fn new_permission(&mut self, text: &str) -> Result<Permission, PatternError> {
+        // A small pattern keeps only its text, which the limit on the size of a file covers.
+        if text.len() <= TEXT_MAX
+            && let Some(small) = Permission::small(text)
+        {
+            return Ok(small);
+        }
         self.reserve_text(text)?;
-        let regex = self.linear(text).map(|linear| linear.regex);
-        self.permissions.insert(text.to_owned(), regex.clone());
-        regex
+        Ok(Permission::Compiled(self.linear(text)?.regex))
     }
 
     fn new_policy(&mut self, text: &str) -> Result<Pattern, PatternError> {
