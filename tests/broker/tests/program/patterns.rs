@@ -24,7 +24,7 @@ async fn declare(url: &str, queue: &str) -> Option<ReplyCode> {
     declared
         .await
         .err()
-        .map(|error| error.reply_code().unwrap())
+        .map(|error| error.closed().unwrap().code)
 }
 
 #[test]
@@ -132,13 +132,66 @@ async fn an_undecided_match_is_not_taken_for_no_match() {
     );
 
     let builder = Broker::builder().definitions(file.to_string()).unwrap();
+    let error = builder.clone().start().await.unwrap_err().to_string();
+    assert!(error.contains("the pattern of policy 'endless'"), "{error}");
     let (broker, left_out) = builder.start_partial().await.unwrap();
     let names_policy = |line: &String| line.contains("the pattern of policy 'endless'");
     assert_eq!(
         Vec::from_iter(left_out.iter().map(names_policy)),
         [true, true]
     );
-    assert!(!broker.queue(&hard).exists() && broker.queue(&outranked).exists());
+    assert!(broker.queue(&hard).exists() && broker.queue(&outranked).exists());
+}
+
+/// The match of the first policy in `look_behind.json` is undecided for this name.
+const LONG_NAME: &str = "Company.Product.Billing.Events.InvoiceCreated, Company.Product.Billing.Contracts_invoice-service-subscription";
+
+#[tokio::test]
+async fn a_partial_broker_skips_an_undecided_policy_and_another_refuses_the_queue() {
+    let file = include_str!("look_behind.json");
+    let builder = Broker::builder().definitions(file).unwrap();
+
+    let strict = builder.clone().start().await.unwrap();
+    let refusal = declare(&strict.url(), LONG_NAME).await;
+    assert_eq!(refusal, Some(ReplyCode::PRECONDITION_FAILED));
+
+    let (partial, _) = builder.start_partial().await.unwrap();
+    assert_eq!(declare(&partial.url(), LONG_NAME).await, None);
+    let queue = partial.queue(LONG_NAME);
+    for body in ["1", "2", "3"] {
+        queue.put(body);
+    }
+    assert_eq!(queue.ready(), 2, "the next policy applies");
+}
+
+#[tokio::test]
+async fn the_program_warns_of_a_policy_that_it_skips() {
+    let arguments = "0 --control --partial --definitions ../look_behind.json";
+    let program = crate::Program::start(arguments).await;
+    assert_eq!(declare(&program.url, LONG_NAME).await, None);
+
+    let (_, _, said) = crate::end(program.child).await;
+    let warning = format!("policy 'versioned' against '{LONG_NAME}', so that policy is skipped");
+    assert!(said.contains(&warning), "{said}");
+}
+
+/// Each name counts 4 steps for each of 90,000 states at each of 256 positions, for each of two
+/// patterns. So 2^40 steps are reached between 5,900 and 6,000 names. The matches visit few of those
+/// states, and take seconds.
+#[tokio::test]
+async fn the_limit_on_all_names_counts_steps() {
+    let file = |count| {
+        let policies =
+            [1, 2].map(|priority| policy(&priority.to_string(), "([a-z]{300}){300}", priority));
+        let queues = (0..count).map(|number| json!({"name": format!("{number:0>255}")}));
+        json!({"policies": policies, "queues": Vec::from_iter(queues)}).to_string()
+    };
+    let start = |count| Broker::builder().definitions(file(count)).unwrap().start();
+
+    start(5900).await.unwrap();
+    let error = start(6000).await.unwrap_err().downcast().ok();
+    assert_eq!(error, Some(DefinitionsError::MatchingTooSlow));
+    assert_eq!(Export::read(file(6000)).err(), error);
 }
 
 #[test]

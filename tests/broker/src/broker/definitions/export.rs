@@ -8,7 +8,7 @@ use super::super::access::Users;
 use super::super::host::Policies;
 use super::super::pattern::{Matcher, Pattern, Verdict};
 use super::exported_policy::ExportedPolicy;
-use super::{Deadline, Definitions, DefinitionsError, Item, Step, read};
+use super::{Definitions, DefinitionsError, Item, MatchingWork, Step, read};
 
 /// The topology and the policies of a definitions file. It has nothing about users.
 #[derive(Debug, Clone)]
@@ -104,18 +104,14 @@ impl Export {
     ///
     /// # Errors
     /// The content or the patterns of its policies are too large, matching them against its queues
-    /// and exchanges takes more than a minute, or it is not a well-formed definitions file.
+    /// and exchanges takes too many steps, or it is not a well-formed definitions file.
     pub fn read(json: impl AsRef<[u8]>) -> Result<Self, DefinitionsError> {
-        Self::read_until(json.as_ref(), Deadline::start())
-    }
-
-    fn read_until(json: &[u8], deadline: Deadline) -> Result<Self, DefinitionsError> {
         let mut file = Definitions {
             skips_permissions: true,
             ..Definitions::default()
         };
         read(
-            json,
+            json.as_ref(),
             None,
             &mut file,
             &mut Users::default(),
@@ -126,11 +122,31 @@ impl Export {
         reader.add_policies(file.policies);
         // Queues depend on policies and default types. All else keeps the order of the file.
         file.items.sort_by_key(|item| item.step.rank() > 0);
+        reader.export.limit_matching(&file.items)?;
         for item in file.items {
             reader.add(item);
-            deadline.check()?;
         }
         Ok(reader.export)
+    }
+
+    /// A caller may ask [`policies_matching`](Self::policies_matching) about each queue and exchange,
+    /// so the limit covers every pattern for every name.
+    fn limit_matching(&self, items: &[Item]) -> Result<(), DefinitionsError> {
+        let mut work = MatchingWork::default();
+        for Item { host, step, .. } in items {
+            let name = match step {
+                Step::Queue { declare, .. } => &declare.queue,
+                Step::Exchange(declare) => &declare.exchange,
+                _ => continue,
+            };
+            let mut matcher = Matcher::new(name.as_bytes());
+            let patterns = self.patterns.get(host).map_or(&[][..], Vec::as_slice);
+            for pattern in patterns.iter().filter_map(|entry| entry.pattern.as_ref()) {
+                matcher.test(pattern);
+            }
+            work.add(matcher.steps() + patterns.len() as u64)?;
+        }
+        Ok(())
     }
 
     /// The policies of a virtual host whose pattern matches the name of a queue or exchange. It does
@@ -212,18 +228,6 @@ impl ExportReader {
     }
 
     fn add(&mut self, Item { host, label, step }: Item) {
-        // A caller may ask about each queue and exchange, so the deadline covers that work too.
-        if let Step::Queue {
-            declare: queue::Declare { queue: name, .. },
-            ..
-        }
-        | Step::Exchange(exchange::Declare { exchange: name, .. }) = &step
-        {
-            _ = self
-                .export
-                .policies_matching(&host, &name.to_string_lossy());
-        }
-
         let export = &mut self.export;
         match step {
             Step::DefaultQueueType(name) => _ = self.default_types.insert(host, name),
@@ -300,19 +304,5 @@ impl ExportReader {
                 }
                 Table::EMPTY
             })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Instant;
-
-    use super::*;
-
-    #[test]
-    fn reading_ends_at_its_deadline() {
-        let file = br#"{"queues": [{"name": "q"}]}"#;
-        let error = Export::read_until(file, Deadline(Instant::now())).err();
-        assert_eq!(error, Some(DefinitionsError::MatchingTooSlow));
     }
 }

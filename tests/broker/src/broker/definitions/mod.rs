@@ -8,13 +8,12 @@ mod topology;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::time::{Duration, Instant};
 
 use amqp_codec::{Table, exchange, queue, short};
 
 use super::access::Access;
-use super::host::{Client, ConnectionId, Policy};
-use super::pattern::{Compiler, Pattern};
+use super::host::{Client, ConnectionId, Matching, OnUndecided, Policy};
+use super::pattern::{Compiler, FILE_STEPS_MAX, Pattern};
 use super::refusal::Refusal;
 use super::server::Shared;
 use crate::json::printable;
@@ -54,8 +53,11 @@ pub enum DefinitionsError {
          and all together may take 256 MiB"
     )]
     PatternTooLarge(String),
-    /// Matching the policies against all queues and exchanges has taken more than a minute.
-    #[error("matching the policies takes more than a minute: simplify their patterns")]
+    /// Matching the policies against all queues and exchanges exceeds the limit on that work.
+    #[error(
+        "matching the policies takes too many steps: simplify their patterns, \
+         or begin them with `^` and a literal text"
+    )]
     MatchingTooSlow,
     /// The broker cannot honour these parts of the definitions. Each is one line that names the part and the reason.
     #[error("the broker cannot honour these definitions:{}", lines(.0))]
@@ -80,6 +82,7 @@ pub(super) struct Definitions {
     /// Every policy, with its pattern if that is supported.
     policies: Vec<(ExportedPolicy, Option<Pattern>)>,
     patterns: Compiler,
+    work: MatchingWork,
     /// The default queue types that are in the `metadata` of their virtual hosts.
     imported_default_types: BTreeMap<String, String>,
     /// An export has no users, so it need not compile their patterns.
@@ -127,31 +130,32 @@ impl Definitions {
     }
 
     /// Declares all that the broker accepts. Returns the rest.
-    pub(super) fn apply(mut self, broker: &Shared) -> Result<Vec<String>, DefinitionsError> {
+    pub(super) fn apply(
+        mut self,
+        broker: &Shared,
+        on_undecided: OnUndecided,
+    ) -> Result<Vec<String>, DefinitionsError> {
         let mut items = std::mem::take(&mut self.items);
         items.sort_by_key(|item| item.step.rank());
         let topology = items.split_off(items.partition_point(|item| item.step.rank() == 0));
-        let deadline = Deadline::start();
-        self.take_all(items, broker, deadline)?;
+        self.take_all(items, broker)?;
 
         for (name, host) in BTreeMap::from_iter(&broker.hosts) {
             let label = format!("virtual host {name:?}");
-            for refusal in host.with(|host, _| host.apply_policies_to_exchanges()) {
-                self.leave_out(&label, &refusal.text);
-            }
-            deadline.check()?;
+            host.with(|host, _| {
+                host.matching().on_undecided = on_undecided;
+                for refusal in host.apply_policies_to_exchanges() {
+                    self.leave_out(&label, &refusal.text);
+                }
+                self.account_for(&label, host.matching())
+            })?;
         }
 
-        self.take_all(topology, broker, deadline)?;
+        self.take_all(topology, broker)?;
         Ok(self.not_honoured)
     }
 
-    fn take_all(
-        &mut self,
-        items: Vec<Item>,
-        broker: &Shared,
-        deadline: Deadline,
-    ) -> Result<(), DefinitionsError> {
+    fn take_all(&mut self, items: Vec<Item>, broker: &Shared) -> Result<(), DefinitionsError> {
         let client = Client::new(ConnectionId::NONE, Access::everything());
         for Item { host, label, step } in items {
             match take(step, &label, broker, &host, &client) {
@@ -159,26 +163,32 @@ impl Definitions {
                 Ok(keys) => self.leave_out(&label, &format!("unsupported keys: {keys:?}")),
                 Err(refusal) => self.leave_out(&label, &refusal.text),
             }
-            deadline.check()?;
+            if let Some(host) = broker.hosts.get(&host) {
+                host.with(|host, _| self.account_for(&label, host.matching()))?;
+            }
         }
         Ok(())
     }
+
+    /// Lists the policy that was skipped for a part of the definitions, and counts its work.
+    fn account_for(&mut self, label: &str, matching: &Matching) -> Result<(), DefinitionsError> {
+        if let Some(warning) = matching.take_warning() {
+            self.leave_out(label, &warning);
+        }
+        self.work.add(matching.take_steps())
+    }
 }
 
-/// Bounds the matching of policies against all names of the definitions. An estimate of that work
-/// would refuse ordinary files, since most matches take a small part of their bound.
-#[derive(Clone, Copy)]
-struct Deadline(Instant);
+/// The steps of matching the policies against all names of the definitions.
+#[derive(Clone, Default)]
+struct MatchingWork(u64);
 
-impl Deadline {
-    fn start() -> Self {
-        Self(Instant::now() + Duration::from_secs(60))
-    }
-
-    fn check(self) -> Result<(), DefinitionsError> {
-        match Instant::now() < self.0 {
-            true => Ok(()),
-            false => Err(DefinitionsError::MatchingTooSlow),
+impl MatchingWork {
+    fn add(&mut self, steps: u64) -> Result<(), DefinitionsError> {
+        self.0 = self.0.saturating_add(steps);
+        match self.0 {
+            ..=FILE_STEPS_MAX => Ok(()),
+            _ => Err(DefinitionsError::MatchingTooSlow),
         }
     }
 }

@@ -15,6 +15,7 @@ mod gauge;
 mod held;
 mod letter;
 mod log;
+mod matching;
 mod name;
 mod outages;
 mod policy;
@@ -45,6 +46,7 @@ use exchange::{Exchange, Kind};
 pub(crate) use gauge::Gauge;
 pub(crate) use held::{Held, QueueId, Settlement};
 pub(crate) use letter::Letter;
+pub(crate) use matching::{Matching, OnUndecided};
 use name::Name;
 pub(crate) use policy::{Policies, Policy};
 pub(crate) use publish::Route;
@@ -148,6 +150,10 @@ impl<S: Subscriber> VirtualHost<S> {
     /// that have no effect here.
     pub(crate) fn add_policy(&mut self, policy: Policy) -> Result<Vec<String>, Refusal> {
         self.policies.add(policy)
+    }
+
+    pub(crate) fn matching(&mut self) -> &mut Matching {
+        &mut self.policies.matching
     }
 
     /// Sets the type of the queues that are declared without one.

@@ -7,6 +7,7 @@ use amqp_codec::{ShortStr, Table, Value};
 use super::super::pattern::{Matcher, Pattern, Verdict};
 use super::super::refusal::Refusal;
 use super::arguments::age;
+use super::matching::{Matching, OnUndecided};
 use super::rules::{Rules, Version};
 
 /// A policy, as RabbitMQ exports it.
@@ -74,6 +75,7 @@ pub(crate) struct Policies {
     operators: Ranking,
     /// Whether a policy sets `alternate-exchange`.
     has_alternates: bool,
+    pub(crate) matching: Matching,
 }
 
 /// The policies of one sort.
@@ -114,6 +116,14 @@ impl Undecided {
             self.sort(),
             self.policy
         ))
+    }
+
+    fn warning(&self, name: &ShortStr<'_>) -> String {
+        format!(
+            "it takes too long to match the pattern of {} '{}' against '{name}', so that policy is skipped",
+            self.sort(),
+            self.policy
+        )
     }
 }
 
@@ -214,8 +224,21 @@ impl Policies {
             return Ok(Applied::default());
         }
         let mut matcher = Matcher::new(name.as_bytes());
-        let [users, operators] =
-            [&self.users, &self.operators].map(|sort| sort.best(&mut matcher, &applies));
+        let mut skipped = None;
+        let mut on_undecided = |undecided| match self.matching.on_undecided {
+            OnUndecided::Refuse => Err(undecided),
+            OnUndecided::SkipPolicy => {
+                skipped.get_or_insert(undecided);
+                Ok(())
+            }
+        };
+        let [users, operators] = [&self.users, &self.operators]
+            .map(|sort| sort.best(&mut matcher, &applies, &mut on_undecided));
+
+        self.matching.count(matcher.steps());
+        if let Some(undecided) = skipped {
+            self.matching.warn(undecided.warning(name));
+        }
         Ok(Applied {
             users: users?,
             operators: operators?,
@@ -241,18 +264,17 @@ impl Ranking {
         &self,
         matcher: &mut Matcher<'_>,
         applies: impl Fn(&Policy) -> bool,
+        mut on_undecided: impl FnMut(Undecided) -> Result<(), Undecided>,
     ) -> Result<Option<&Table<'static>>, Undecided> {
         for policy in self.policies.values().rev() {
             match matcher.test(&policy.pattern) {
                 Verdict::NoMatch => {}
                 _ if !applies(policy) => {}
                 Verdict::Match => return Ok(Some(&policy.definition)),
-                Verdict::Undecided => {
-                    return Err(Undecided {
-                        policy: policy.name.clone(),
-                        is_operators: policy.is_operators,
-                    });
-                }
+                Verdict::Undecided => on_undecided(Undecided {
+                    policy: policy.name.clone(),
+                    is_operators: policy.is_operators,
+                })?,
             }
         }
         Ok(None)

@@ -10,6 +10,9 @@ pub(super) const NAME_MAX: usize = 255;
 pub(super) const MATCH_STEPS_MAX: u64 = 1 << 25;
 /// After this much work on one name, no further pattern runs.
 pub(super) const NAME_STEPS_MAX: u64 = 1 << 27;
+/// The most work on all names of the definitions. Steps are an upper estimate, of which an ordinary
+/// match takes a small part, so this limit is far above what a file is expected to need.
+pub(crate) const FILE_STEPS_MAX: u64 = 1 << 40;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum PatternError {

@@ -19,12 +19,15 @@ use std::sync::Arc;
 use fancy_regex::Expr;
 
 use backtracking::Backtracking;
+pub(crate) use bounds::{FILE_STEPS_MAX, PatternError, Verdict};
 use bounds::{MEMORY_MAX, NAME_MAX, NAME_STEPS_MAX, TEXT_MAX};
-pub(crate) use bounds::{PatternError, Verdict};
 use linear::Linear;
 use pcre::FinalNewline;
 pub(crate) use permission::Permission;
 use prefilter::{Fragments, Prefilter};
+
+/// The work of starting a match and of using its verdict, however small the pattern is.
+const RUN_STEPS: u64 = 256;
 
 /// Compiles the patterns of definitions within one limit on their memory. Equal patterns share it.
 #[derive(Clone, Default)]
@@ -171,6 +174,11 @@ impl<'n> Matcher<'n> {
         }
     }
 
+    /// The work so far.
+    pub(crate) fn steps(&self) -> u64 {
+        self.steps
+    }
+
     pub(crate) fn test(&mut self, Pattern(pattern): &Pattern) -> Verdict {
         if !pattern.prefilter.admits(&self.fragments, &mut self.steps) {
             return Verdict::NoMatch;
@@ -191,6 +199,7 @@ impl<'n> Matcher<'n> {
     }
 
     fn run(&mut self, engine: &Engine) -> Verdict {
+        self.steps += RUN_STEPS;
         let steps = &mut self.steps;
         match engine {
             Engine::Bytes(linear) => linear.test(&self.latin1, steps),
