@@ -1,6 +1,6 @@
 //! What a check is given: connections, names of its own, and the promise that nothing of it stays behind.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -24,6 +24,7 @@ pub struct Context {
     /// What all names of this check begin with.
     prefix: String,
     names: Cell<u32>,
+    common_exchange: OnceCell<ShortStr<'static>>,
     chop: Chop,
     factor: f64,
     may_hurt: bool,
@@ -56,6 +57,7 @@ impl Context {
             record,
             prefix,
             names: Cell::new(0),
+            common_exchange: OnceCell::new(),
             chop,
             factor,
             may_hurt: false,
@@ -163,6 +165,13 @@ impl Context {
         let leftover = Leftover::Exchange(name.clone());
         self.record.leftovers.borrow_mut().push(leftover);
         name
+    }
+
+    /// As [`exchange`](Self::exchange), but each call gives the same name. So the rounds of a check
+    /// do not pile up exchanges until its end.
+    pub(crate) fn common_exchange(&self) -> ShortStr<'static> {
+        let name = self.common_exchange.get_or_init(|| self.exchange("common"));
+        name.clone()
     }
 
     /// Where the specification is silent: what the broker does, told in the report. The check counts as informational

@@ -212,7 +212,7 @@ impl Round {
     fn new(cx: &Context, end: End) -> Self {
         Self {
             queue: cx.queue("race"),
-            exchange: cx.exchange("race"),
+            exchange: cx.common_exchange(),
             end,
             arguments: Table::EMPTY,
             phase: Cell::new(Phase::Alive),
