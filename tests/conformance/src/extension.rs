@@ -8,6 +8,8 @@ use crate::failure::Failure;
 
 /// What is [found](Failure::found) of a check whose extension the broker does not have.
 pub(crate) const NOT_ANNOUNCED: &str = "capability not announced";
+/// What is [found](Failure::found) of a check whose queue type the operator has switched off.
+pub(crate) const SWITCHED_OFF: &str = "a queue type that is switched off";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Extension {

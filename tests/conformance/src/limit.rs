@@ -6,6 +6,9 @@
 use amqp_codec::{Method, ReplyCode, ShortStr};
 
 use crate::escape;
+use crate::extension::SWITCHED_OFF;
+use crate::failure::Failure;
+use crate::verdict::Verdict;
 
 /// The broker's text as one line, if this method closes something because a limit is reached.
 pub(crate) fn reached(method: &Method<'_>) -> Option<String> {
@@ -30,6 +33,49 @@ pub(crate) fn message_size(method: &Method<'_>) -> Option<String> {
     let text = close.reply_text.to_string_lossy();
     let is_too_large = text.starts_with("PRECONDITION_FAILED - message size ");
     is_too_large.then(|| escape::line(&text))
+}
+
+/// A queue type that the operator has switched off, such as with `queue_types.quorum.enabled`.
+#[derive(Debug, Clone)]
+pub(crate) struct SwitchedOff {
+    queue_type: &'static str,
+    /// The broker's text as one line.
+    text: String,
+}
+
+impl SwitchedOff {
+    /// RabbitMQ refuses the declaration as an internal error, and blames a feature flag.
+    pub(crate) fn by(method: &Method<'_>) -> Option<Self> {
+        const CAUSE: &str = "': the corresponding feature flag is disabled";
+        let Method::ConnectionClose(close) = method else {
+            return None;
+        };
+        let text = close.reply_text.to_string_lossy();
+        let names = text.strip_prefix("INTERNAL_ERROR - Cannot declare a queue ")?;
+        let (_, rest) = names.split_once("' of type 'rabbit_")?;
+        let (name, node) = rest.split_once("_queue' on node '")?;
+        let queue_type = ["classic", "quorum", "stream"]
+            .into_iter()
+            .find(|known| *known == name)?;
+        // A long name of the node cuts off the cause.
+        (node.ends_with(CAUSE) || node.ends_with("...")).then(|| Self {
+            queue_type,
+            text: escape::line(&text),
+        })
+    }
+
+    /// Most checks use classic queues, so a run without them proves too little to pass.
+    pub(crate) fn verdict(&self) -> Verdict {
+        match self.queue_type {
+            "classic" => Verdict::NotRun,
+            _ => Verdict::Unimplemented,
+        }
+    }
+
+    pub(crate) fn failure(&self) -> Failure {
+        let expected = format!("a {} queue", self.queue_type);
+        Failure::unimplemented(expected, SWITCHED_OFF).detail(&self.text)
+    }
 }
 
 /// The broker's text, if the transcript of a generated conversation has such a close.
@@ -59,6 +105,30 @@ pub(crate) fn is_named_in(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_queue_type_is_switched_off_even_if_the_cause_is_cut_off() {
+        let queue = "INTERNAL_ERROR - Cannot declare a queue 'queue 'q' in vhost '/''";
+        for (rest, expected) in [
+            (
+                "of type 'rabbit_stream_queue' on node 'rabbit@rabbitmq-serv...",
+                Some("stream"),
+            ),
+            (
+                "of type 'rabbit_stream_queue' on node 'rabbit@a': timeout",
+                None,
+            ),
+            ("on node 'rabbit@rabbitmq-serv...", None),
+        ] {
+            let close = amqp_codec::connection::Close {
+                reply_code: ReplyCode::INTERNAL_ERROR,
+                reply_text: format!("{queue} {rest}").try_into().unwrap(),
+                ..Default::default()
+            };
+            let switched_off = SwitchedOff::by(&close.into());
+            assert_eq!(switched_off.map(|it| it.queue_type), expected, "{rest}");
+        }
+    }
 
     #[test]
     fn the_texts_of_rabbitmq() {

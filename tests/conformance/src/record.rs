@@ -18,7 +18,7 @@ use crate::ending::{Ended, Ending};
 use crate::event::Event;
 use crate::extension::Trials;
 use crate::failure::{ALARM, Failure, ensure};
-use crate::limit;
+use crate::limit::{self, SwitchedOff};
 use crate::transcript::Transcript;
 use crate::watch::{Watch, broken};
 use crate::wire::Wire;
@@ -46,6 +46,8 @@ pub(crate) struct Record {
     pub(crate) limit: RefCell<Option<String>>,
     /// The broker's text, if it has refused a message as too large.
     pub(crate) size_limit: RefCell<Option<String>>,
+    /// The broker has refused a queue because of its type.
+    pub(crate) switched_off: RefCell<Option<SwitchedOff>>,
     alarm: Arc<Alarm>,
     /// The numbers of the connections that the broker has blocked unexpectedly.
     blocked: RefCell<BTreeSet<usize>>,
@@ -99,6 +101,7 @@ impl Record {
             needs_bare_tcp: Cell::new(false),
             limit: RefCell::default(),
             size_limit: RefCell::default(),
+            switched_off: RefCell::default(),
             alarm,
             blocked: RefCell::default(),
             capabilities: RefCell::default(),
@@ -172,6 +175,9 @@ impl Record {
                     }
                     if let Some(text) = limit::message_size(&method) {
                         self.size_limit.replace(Some(text));
+                    }
+                    if let Some(switched_off) = SwitchedOff::by(&method) {
+                        self.switched_off.replace(Some(switched_off));
                     }
                     self.usage.passes(connection, frame.channel, &method);
                 }

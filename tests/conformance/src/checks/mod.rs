@@ -46,6 +46,7 @@
 //! - **What was found** is compared with the profile letter by letter: no names, times or ports in it.
 //! - **Names** come from `cx`: `cx.name` for what goes with the connection (exclusive queues), `cx.queue` and
 //!   `cx.exchange` for what is to be deleted after the check. Checks run side by side, and on shared brokers.
+//!   A check that declares exchanges needs a row in `runner/exchanges.rs`.
 //! - **Nothing is slept for**: `barrier` is a round trip. `expect_silence` is for what may come at any time.
 //! - **A broker may take its time to route** a message: `expect_get`, `drain` and `until_ready` ask again, `get` does not.
 //! - Where the specification is silent, `cx.observe("what the broker does")`: informational. Where it allows something

@@ -5,6 +5,7 @@ use crate::check::Level;
 use crate::checks;
 use crate::edition;
 use crate::escape;
+use crate::extension::SWITCHED_OFF;
 use crate::incident::Incident;
 use crate::report::{self, CheckResult, NEWER, Report, text};
 use crate::target::Target;
@@ -71,6 +72,7 @@ pub(super) fn shown<'a>(
 fn is_shown(common: &Common, result: &CheckResult) -> bool {
     match result.verdict {
         Verdict::Passed => false,
+        Verdict::Unimplemented if result.found.as_deref() == Some(SWITCHED_OFF) => true,
         // Only an adapter's mistake has an expectation.
         Verdict::NotRun => result.needs().is_some() || result.expected.is_some(),
         _ => common.verbose || result.fails(common.strict) || result.is_alarming(),

@@ -4,25 +4,27 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use amqp_codec::Table;
 use amqp_codec::observer::Breach;
+use amqp_codec::{ReplyCode, Table};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::Run;
 use super::teardown::{Fault, Teardown, TornDown};
+use super::{Run, exchanges};
 use crate::basics::{BASICS, FailedBasic, Usage};
 use crate::check::Check;
 use crate::context::Context;
 use crate::edition;
-use crate::ending::Ended;
+use crate::ending::{Ended, Ending};
 use crate::extension::{NOT_ANNOUNCED, Trials};
 use crate::failure::{Failure, NOT_CLEANED_UP, TIMEOUT};
 use crate::incident::Lost;
+use crate::limit::SwitchedOff;
 use crate::profile::Profile;
 use crate::record::{Leftover, Record};
 use crate::report::{AFTER, CheckResult, label};
 use crate::size::Size;
+use crate::verdict::Verdict;
 use crate::wire::Chop;
 
 /// Whether the broker is asked if it still serves, after the check and after each part of its teardown. The answers
@@ -51,11 +53,14 @@ pub(super) struct Case {
     pub(super) chop: bool,
     /// How often it has met a limit of the broker.
     pub(super) refusals: u8,
+    /// The most exchanges that it declares.
+    pub(super) exchanges: usize,
 }
 
 impl Case {
     pub(super) fn new(order: usize, check: Rc<Check>, chop: bool) -> Self {
         Self {
+            exchanges: exchanges::demand(check.name),
             order,
             check,
             chop,
@@ -103,6 +108,7 @@ impl Run {
         if outcome.is_ok() {
             record.passed();
         }
+        exchanges::assert_is_listed(&case.check, &record);
         let size_limit = record.size_limit.take().filter(|_| size.is_some());
         let limit: Option<String> = record.limit.take().or(size_limit);
         let outcome: Result<(), Failure> = match limit {
@@ -147,6 +153,7 @@ impl Run {
             unannounced,
             lost,
             limit,
+            switched_off: record.switched_off.take(),
             teardown_refused,
             fault: torn_down
                 .fault
@@ -238,6 +245,7 @@ pub(super) struct Ran {
     pub(super) limit: Option<String>,
     /// The teardown has met one, which is no fault.
     teardown_refused: bool,
+    switched_off: Option<SwitchedOff>,
     pub(super) fault: Option<Fault>,
     /// The broker accepted a connection of the check.
     pub(super) reached: bool,
@@ -294,6 +302,7 @@ impl Ran {
             breaches: Vec::new(),
             lost: None,
             limit: None,
+            switched_off: None,
             lost_a_message: false,
             needs_bare_tcp: false,
             fault: None,
@@ -335,6 +344,12 @@ impl Ran {
         {
             result.count_loss();
         }
+        if let Some(switched_off) = &self.switched_off
+            && self.lost.is_none()
+            && result.verdict != Verdict::Deviation
+        {
+            return without_queue_type(result, switched_off);
+        }
         match (self.limit, self.size) {
             _ if self.lost.is_some() => {}
             (Some(text), Some(_)) => result.cut_short_by(&text),
@@ -347,4 +362,27 @@ impl Ran {
         }
         result
     }
+}
+
+/// The result of a check whose queue type is switched off. That is the operator's choice, so it
+/// is no internal error, and makes no deviation stale.
+fn without_queue_type(mut result: CheckResult, switched_off: &SwitchedOff) -> CheckResult {
+    let Failure {
+        expected,
+        found,
+        detail,
+        ..
+    } = switched_off.failure();
+    if result.instead.iter().flatten().any(|known| *known == found) {
+        result.verdict = Verdict::Deviation;
+    } else {
+        result.verdict = switched_off.verdict();
+        (result.reason, result.instead) = (None, None);
+    }
+    (result.expected, result.found) = (Some(expected), Some(found));
+    (result.detail, result.observed) = (detail, None);
+
+    let refusal = Ending::WrongCode(ReplyCode::INTERNAL_ERROR.0);
+    result.endings.retain(|ended| ended.ending != refusal);
+    result
 }

@@ -4,6 +4,7 @@
 mod blame;
 mod case;
 mod culprits;
+mod exchanges;
 mod extensions;
 mod progress;
 mod refused;
@@ -98,7 +99,8 @@ pub struct Found {
 
 /// Runs the checks; `done` is told of each result as soon as it is certain.
 ///
-/// Checks that hurt or move many megabytes run after all others, one at a time.
+/// Checks that hurt or move many megabytes run after all others, one at a time. Of the built-in
+/// checks that declare exchanges, only a few run at once.
 /// When a check sees nothing of the broker any more, a connection of
 /// the runner's finds out whether the broker still declares, routes and gives out messages. If not, it is
 /// [restarted](Options::restart), or waited for. The checks that were under way at its last sign of life then run again,
@@ -279,6 +281,7 @@ impl Run {
         progress: &mut Progress<'_>,
     ) -> Option<Loss> {
         let mut running = JoinSet::new();
+        let mut free_exchanges = exchanges::AT_ONCE;
         // Those that ended after the last sign of life: what they found is not certain yet.
         let mut recent: Vec<Ran> = Vec::new();
         let mut lost = None;
@@ -293,13 +296,15 @@ impl Run {
             while lost.is_none()
                 && running.len() < jobs
                 && !self.ends()
-                && let Some(case) = progress.schedule.next(cases)
+                && let Some(case) = progress.schedule.next(cases, free_exchanges)
             {
+                free_exchanges -= case.exchanges;
                 running.spawn_local(Rc::clone(self).case(case, care));
             }
             match running.join_next().await {
                 None => break,
                 Some(Ok(ran)) => {
+                    free_exchanges += ran.case.exchanges;
                     if ran.met_a_limit() {
                         jobs = running.len().clamp(1, jobs);
                     }

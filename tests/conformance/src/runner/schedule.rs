@@ -1,8 +1,8 @@
 //! Decides which case runs next, and adds the basic checks that are needed to explain a failure.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem;
 use std::rc::Rc;
-use std::{iter, mem};
 
 use super::case::{Case, CaseKey, is_basic};
 use crate::checks;
@@ -44,10 +44,17 @@ impl Schedule {
         }
     }
 
-    /// Takes the next case to run. A basic check for which others wait comes first.
-    pub(super) fn next(&mut self, cases: &mut VecDeque<Case>) -> Option<Case> {
+    /// Takes the next case that needs at most `free_exchanges`. A basic check for which others wait
+    /// comes first.
+    pub(super) fn next(
+        &mut self,
+        cases: &mut VecDeque<Case>,
+        free_exchanges: usize,
+    ) -> Option<Case> {
         self.put_urgent_first(cases);
-        iter::from_fn(|| cases.pop_front()).find(|case| !self.is_finished(case))
+        cases.retain(|case| !self.is_finished(case));
+        let fits = |case: &Case| case.exchanges <= free_exchanges;
+        cases.remove(cases.iter().position(fits)?)
     }
 
     /// Makes a basic check urgent, unless it was requested before.

@@ -10,13 +10,20 @@ use amqp_tests::wrong::{Fault, Out, Passing, fault, serve};
 use crate::program::program;
 
 const MANUAL: &str = include_str!("../../../../docs/running-the-broker-tools.md");
-const COLUMNS: [&str; 5] = ["connections", "channels", "consumers", "queues", "bytes"];
+const COLUMNS: [&str; 6] = [
+    "connections",
+    "channels",
+    "consumers",
+    "queues",
+    "exchanges",
+    "bytes",
+];
 const MIB: usize = 1 << 20;
 /// A connection that publishes more than this must be the only publisher.
 const LARGE: usize = 2 * MIB;
 
 /// A number for each of the [`COLUMNS`].
-type Footprint = [usize; 5];
+type Footprint = [usize; 6];
 
 /// What one connection has on the broker.
 #[derive(Default)]
@@ -28,6 +35,8 @@ struct Share {
     declares_exclusive: BTreeSet<u16>,
     /// The queues that it has declared first, and whether each is exclusive.
     queues: BTreeMap<Vec<u8>, bool>,
+    /// The exchanges whose declarations have no answer yet, with their channels.
+    requested_exchanges: Vec<(u16, Vec<u8>)>,
     /// All that it has published. That counts until the connection and its queues are gone.
     bytes: usize,
 }
@@ -36,6 +45,8 @@ impl Share {
     fn end_channel(&mut self, channel: u16) {
         self.channels.remove(&channel);
         self.consumers.retain(|(owner, _)| *owner != channel);
+        self.requested_exchanges
+            .retain(|(owner, _)| *owner != channel);
     }
 
     fn end(&mut self) {
@@ -51,6 +62,7 @@ impl Share {
 struct Meter {
     connections: usize,
     shares: BTreeMap<usize, Share>,
+    exchanges: BTreeSet<Vec<u8>>,
     peak: Footprint,
     has_crowded_a_large_publisher: bool,
 }
@@ -86,6 +98,17 @@ impl Meter {
                     share.queues.remove(delete.queue.as_bytes());
                 }
             }
+            Some(Method::ExchangeDeclare(declare)) => {
+                let name = declare.exchange.as_bytes().to_vec();
+                match declare.no_wait {
+                    _ if declare.passive || name.is_empty() || name.starts_with(b"amq.") => {}
+                    true => _ = self.exchanges.insert(name),
+                    false => share.requested_exchanges.push((frame.channel, name)),
+                }
+            }
+            Some(Method::ExchangeDelete(delete)) => {
+                self.exchanges.remove(delete.exchange.as_bytes());
+            }
             None if frame.kind == frame::BODY => share.bytes += frame.payload.len(),
             _ => {}
         }
@@ -114,6 +137,11 @@ impl Meter {
                 let tag = ok.consumer_tag.as_bytes().to_vec();
                 share.consumers.remove(&(channel, tag));
             }
+            Method::ExchangeDeclareOk(_) => {
+                let requested = &mut share.requested_exchanges;
+                let declared = requested.extract_if(.., |(owner, _)| *owner == channel);
+                self.exchanges.extend(declared.map(|(_, name)| name));
+            }
             // The address of a direct reply is no queue.
             Method::QueueDeclareOk(ok) if !ok.queue.as_bytes().starts_with(b"amq.rabbitmq.") => {
                 let is_exclusive = share.declares_exclusive.contains(&channel);
@@ -134,6 +162,7 @@ impl Meter {
             sum(|share| share.channels.len()),
             sum(|share| share.consumers.len()),
             sum(|share| share.queues.len()),
+            self.exchanges.len(),
             sum(|share| share.bytes),
         ];
         for (peak, now) in self.peak.iter_mut().zip(now) {
@@ -197,7 +226,7 @@ fn stated(row: &str) -> Footprint {
         Some(mebibytes) => mebibytes.parse::<usize>().expect("a number") * MIB,
         None => cell.trim().parse().expect("a number"),
     });
-    Vec::from_iter(numbers).try_into().expect("five columns")
+    Vec::from_iter(numbers).try_into().expect("six columns")
 }
 
 /// `sign` is what the output has if the run has done all its work.

@@ -21,6 +21,7 @@ mod runner;
 mod setting;
 mod sizes;
 mod support;
+mod switched_off;
 mod targets;
 mod texts;
 mod tls;
