@@ -142,7 +142,7 @@ impl Export {
             let mut matcher = Matcher::new(name.as_bytes());
             let patterns = self.patterns.get(host).map_or(&[][..], Vec::as_slice);
             for pattern in patterns.iter().filter_map(|entry| entry.pattern.as_ref()) {
-                matcher.test(pattern);
+                matcher.count(pattern);
             }
             work.add(matcher.steps() + patterns.len() as u64)?;
         }

@@ -58,10 +58,15 @@ impl Linear {
         self.size as u64 * (1 + self.regex.captures_len() as u64)
     }
 
-    /// Adds an upper bound on its work to `spent`.
-    pub(super) fn test(&self, name: &str, spent: &mut u64) -> Verdict {
+    /// An upper bound on the work of a match.
+    pub(super) fn steps(&self, name: &str) -> u64 {
         let visits = self.anchored_states + self.floating_states * (name.len() as u64 + 1);
-        *spent += STEPS_PER_VISIT * visits;
+        STEPS_PER_VISIT * visits
+    }
+
+    /// Adds its work to `spent`.
+    pub(super) fn test(&self, name: &str, spent: &mut u64) -> Verdict {
+        *spent += self.steps(name);
         Verdict::from(self.regex.is_match(name))
     }
 }

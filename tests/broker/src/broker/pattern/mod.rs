@@ -179,6 +179,19 @@ impl<'n> Matcher<'n> {
         self.steps
     }
 
+    /// Counts the work of a [`test`](Self::test), and does that work only if the count depends on it.
+    pub(crate) fn count(&mut self, pattern: &Pattern) {
+        match &pattern.0.engine {
+            Engine::Bytes(linear) if !self.name.ends_with(b"\n") => {
+                let is_admitted = pattern.0.prefilter.admits(&self.fragments, &mut self.steps);
+                if is_admitted && self.steps <= NAME_STEPS_MAX {
+                    self.steps += RUN_STEPS + linear.steps(&self.latin1);
+                }
+            }
+            _ => _ = self.test(pattern),
+        }
+    }
+
     pub(crate) fn test(&mut self, Pattern(pattern): &Pattern) -> Verdict {
         if !pattern.prefilter.admits(&self.fragments, &mut self.steps) {
             return Verdict::NoMatch;
