@@ -14,12 +14,17 @@ pub(super) const AT_ONCE: usize = 6;
 /// A part of a name, and the most exchanges that a check with such a name declares. The first row
 /// that fits counts. A row may fit a check that declares fewer: that only makes it wait.
 const DEMANDS: &[(&str, usize)] = &[
-    ("basic.publish/", 2),
-    ("basic.return/", 2),
+    ("alternate-exchange-takes-", 2),
+    ("basic.publish/mandatory-in-part-is-not-returned", 2),
     ("content/empty-has-no-body-frame", 2),
-    ("exchange.", 2),
+    ("exchange.bind/", 2),
+    ("exchange.declare/type-", 2),
+    ("exchange.unbind/", 2),
     ("/scale-bindings", 2),
+    ("basic.publish/", 1),
+    ("basic.return/", 1),
     ("confirm/", 1),
+    ("exchange.", 1),
     ("exchange/", 1),
     ("limits/method-of-one-full-frame", 1),
     ("queue.arguments/dead-letter-keeps-its-key", 1),
