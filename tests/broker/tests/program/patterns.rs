@@ -176,8 +176,8 @@ async fn the_program_warns_of_a_policy_that_it_skips() {
 }
 
 /// Each name counts 4 steps for each of 90,000 states at each of 256 positions, for each of two
-/// patterns. So 2^40 steps are reached between 5,900 and 6,000 names. The matches visit few of those
-/// states, and take seconds.
+/// patterns. So 2^40 steps are reached between 5,900 and 6,000 names. The matches visit few of
+/// those states, and take seconds.
 #[tokio::test]
 async fn the_limit_on_all_names_counts_steps() {
     let file = |count| {

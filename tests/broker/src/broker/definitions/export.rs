@@ -129,8 +129,8 @@ impl Export {
         Ok(reader.export)
     }
 
-    /// A caller may ask [`policies_matching`](Self::policies_matching) about each queue and exchange,
-    /// so the limit covers every pattern for every name.
+    /// A caller may ask [`policies_matching`](Self::policies_matching) about each queue and
+    /// exchange, so the limit covers every pattern for every name.
     fn limit_matching(&self, items: &[Item]) -> Result<(), DefinitionsError> {
         let mut work = MatchingWork::default();
         for Item { host, step, .. } in items {

@@ -179,7 +179,7 @@ impl<'n> Matcher<'n> {
         self.steps
     }
 
-    /// Counts the work of a [`test`](Self::test), and does that work only if the count depends on it.
+    /// Counts the work of a [`test`](Self::test), and runs it only if the count depends on that.
     pub(crate) fn count(&mut self, pattern: &Pattern) {
         match &pattern.0.engine {
             Engine::Bytes(linear) if !self.name.ends_with(b"\n") => {
