@@ -15,6 +15,9 @@ pub mod protocol;
 
 pub use amqp_codec as codec;
 #[cfg(feature = "broker")]
+#[doc(hidden)]
+pub use broker::effective_policy;
+#[cfg(feature = "broker")]
 pub use broker::{
     Broker, Builder, Client, DefinitionsError, DeprecatedFeature, Export, ExportedBinding,
     ExportedExchange, ExportedPolicy, ExportedQueue, Fault, NotArrived, NotEmpty, Often, OnConnect,

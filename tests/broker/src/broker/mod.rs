@@ -36,7 +36,7 @@ pub use definitions::{
     PolicyMatches,
 };
 pub use faults::{Fault, Often, OnConnect, OnDeliver, OnPublish};
-pub use host::{DeprecatedFeature, UnknownVersion, Version};
+pub use host::{DeprecatedFeature, UnknownVersion, Version, effective_policy};
 pub use queue::{NotArrived, NotEmpty, Queue};
 pub use refusal::Refusal;
 

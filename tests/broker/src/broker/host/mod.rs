@@ -8,6 +8,7 @@ mod consumers;
 mod consuming;
 mod dead_letters;
 mod deprecated;
+pub mod effective_policy;
 mod entry;
 mod exchange;
 mod exchanges;

@@ -7,6 +7,7 @@ use amqp_codec::{ShortStr, Table, Value};
 use super::super::pattern::{Matcher, Pattern, Verdict};
 use super::super::refusal::Refusal;
 use super::arguments::age;
+use super::effective_policy::{self, Series};
 use super::matching::{Matching, OnUndecided};
 use super::rules::{Rules, Version};
 
@@ -130,6 +131,7 @@ impl Undecided {
 /// The definitions that apply to one queue or exchange.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Applied<'p> {
+    series: Series,
     users: Option<&'p Table<'static>>,
     operators: Option<&'p Table<'static>>,
 }
@@ -170,11 +172,13 @@ impl Policies {
         name: &ShortStr<'_>,
         rules: &Rules,
     ) -> Result<Applied<'_>, Undecided> {
-        self.applied(name, |policy| {
-            let is_foreign = |key: &&str| policy.definition.contains_key(key);
-            ["all", "queues", rules.in_policies].contains(&&*policy.apply_to)
-                && !rules.foreign_keys.iter().any(is_foreign)
-        })
+        let series = rules.policy_series;
+        let applied = self.applied(name, |policy| {
+            let keys = policy.definition.iter().map(|(key, _)| key);
+            let keys = keys.filter(|_| rules.skips_foreign_policies);
+            effective_policy::applies(series, rules.in_policies, &policy.apply_to, keys)
+        })?;
+        Ok(Applied { series, ..applied })
     }
 
     /// What the policies of a queue set together in RabbitMQ 4.0. An unknown type has none.
@@ -190,11 +194,10 @@ impl Policies {
         let applied = self.of_queue(name, rules)?;
 
         let mut merged = Table::EMPTY;
-        for (key, value) in applied.users.into_iter().chain(applied.operators).flatten() {
-            let limits = applied.numbers(key.as_str().unwrap_or_default());
-            let lowest = limits.filter(|limit| *limit >= 0).min();
+        for (key, _) in applied.users.into_iter().chain(applied.operators).flatten() {
+            let value = applied.value(&key.to_string_lossy());
             merged.remove(&key);
-            merged.extend([(key.clone(), lowest.map_or(value, Value::from))]);
+            merged.extend(value.map(|value| (key, value)));
         }
         Ok(merged)
     }
@@ -211,8 +214,8 @@ impl Policies {
         let applied = self.applied(name, |policy| {
             matches!(&*policy.apply_to, "all" | "exchanges")
         })?;
-        let alternate = applied.text("alternate-exchange");
-        Ok(alternate.and_then(|alternate| alternate.to_owned().try_into().ok()))
+        let alternate = applied.value("alternate-exchange");
+        Ok(alternate.and_then(|alternate| alternate.as_str()?.to_owned().try_into().ok()))
     }
 
     fn applied(
@@ -242,6 +245,7 @@ impl Policies {
         Ok(Applied {
             users: users?,
             operators: operators?,
+            ..Applied::default()
         })
     }
 }
@@ -282,14 +286,11 @@ impl Ranking {
 }
 
 impl<'p> Applied<'p> {
-    /// The values of both policies. The lower one counts.
-    pub(super) fn numbers(self, key: &str) -> impl Iterator<Item = i64> {
+    /// What the policy and the operator policy set together.
+    pub(super) fn value(self, key: &str) -> Option<Value<'p>> {
         let definitions = self.users.into_iter().chain(self.operators);
-        definitions.filter_map(move |definition| definition.get_i64(key))
-    }
-
-    pub(super) fn text(self, key: &str) -> Option<&'p str> {
-        let mut definitions = self.operators.into_iter().chain(self.users);
-        definitions.find_map(|definition| definition.get_str(key))
+        definitions
+            .filter_map(|definition| definition.get(key))
+            .reduce(|policy, operator| effective_policy::merge(self.series, key, policy, operator))
     }
 }

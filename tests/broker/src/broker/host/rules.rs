@@ -3,6 +3,7 @@
 use std::fmt::{self, Display};
 use std::str::FromStr;
 
+use super::effective_policy::Series;
 use super::held::Settlement;
 use crate::protocol::Quirk;
 
@@ -223,7 +224,7 @@ const NODE_ROBUSTMQ: NodeRules = NodeRules {
 pub(super) struct Rules {
     /// The value of `x-queue-type`.
     pub(super) name: &'static str,
-    /// The value of `apply-to` in a policy for this type alone.
+    /// The type that such a queue counts as for policies.
     pub(super) in_policies: &'static str,
     /// The arguments of a declaration, in the order in which they are compared. Those of other types are refused.
     pub(super) arguments: &'static [&'static str],
@@ -231,8 +232,10 @@ pub(super) struct Rules {
     pub(super) consumer_arguments: &'static [&'static str],
     /// Arguments outside these two lists, and their keys in policies, are accepted and have no effect.
     pub(super) ignores_other_arguments: bool,
-    /// A policy with one of these keys does not apply at all.
-    pub(super) foreign_keys: &'static [&'static str],
+    /// The series of RabbitMQ whose rules for policies hold.
+    pub(super) policy_series: Series,
+    /// A policy with a key for another type does not apply at all.
+    pub(super) skips_foreign_policies: bool,
     /// The queue must have a name, be durable, and be neither exclusive nor auto-delete. It keeps transient messages over
     /// a restart, ignores that a consumer is exclusive, and does not know a global prefetch.
     pub(super) is_replicated: bool,
@@ -361,7 +364,7 @@ pub(super) enum Outage {
 #[rustfmt::skip]
 const CLASSIC_4_0: Rules = Rules {
     name: "classic",
-    in_policies: "classic_queues",
+    in_policies: "classic",
     arguments: &[
         "x-expires", "x-message-ttl", "x-dead-letter-exchange", "x-dead-letter-routing-key", "x-max-length",
         "x-max-length-bytes", "x-max-priority", "x-overflow", "x-queue-mode", "x-queue-version",
@@ -370,10 +373,8 @@ const CLASSIC_4_0: Rules = Rules {
     consumer_arguments: &["x-priority"],
     ignores_other_arguments: false,
     takes_any_delivery_limit: false,
-    foreign_keys: &[
-        "max-age", "stream-max-segment-size-bytes", "initial-cluster-size", "delivery-limit", "dead-letter-strategy",
-        "max-in-memory-length", "max-in-memory-bytes", "target-group-size",
-    ],
+    policy_series: (4, 0),
+    skips_foreign_policies: true,
     is_replicated: false,
     order: Order::UpToMaxPriority,
     limit: Limit::Exact,
@@ -397,13 +398,14 @@ const CLASSIC_4_3: Rules = Rules {
         Settlement::Abandoned,
     ],
     timeout: Timeout::Nothing,
+    policy_series: (4, 3),
     ..CLASSIC_4_0
 };
 
 #[rustfmt::skip]
 const QUORUM_4_0: Rules = Rules {
     name: "quorum",
-    in_policies: "quorum_queues",
+    in_policies: "quorum",
     arguments: &[
         "x-dead-letter-exchange", "x-dead-letter-routing-key", "x-dead-letter-strategy", "x-expires", "x-max-length",
         "x-max-length-bytes", "x-max-in-memory-length", "x-max-in-memory-bytes", "x-overflow",
@@ -412,11 +414,8 @@ const QUORUM_4_0: Rules = Rules {
     ],
     consumer_arguments: &["x-priority"],
     ignores_other_arguments: false,
-    foreign_keys: &[
-        "max-priority", "queue-mode", "ha-mode", "ha-params", "ha-sync-mode", "ha-promote-on-shutdown",
-        "ha-promote-on-failure", "queue-master-locator", "max-age", "stream-max-segment-size-bytes",
-        "initial-cluster-size",
-    ],
+    policy_series: (4, 0),
+    skips_foreign_policies: true,
     is_replicated: true,
     order: Order::TwoToOne,
     limit: Limit::Soft,
@@ -453,25 +452,22 @@ const QUORUM_4_3: Rules = Rules {
     turns: Turns::Quorum { after_requeue: true },
     timeout: Timeout::CancelsConsumer,
     purges_dead_letters: true,
+    policy_series: (4, 3),
     ..QUORUM_4_0
 };
 
 #[rustfmt::skip]
 const STREAM_4_0: Rules = Rules {
     name: "stream",
-    in_policies: "streams",
+    in_policies: "stream",
     arguments: &[
         "x-max-length-bytes", "x-queue-type", "x-max-age", "x-stream-max-segment-size-bytes", "x-initial-cluster-size",
         "x-queue-leader-locator",
     ],
     consumer_arguments: &["x-stream-offset", "x-stream-filter", "x-stream-match-unfiltered"],
     ignores_other_arguments: false,
-    foreign_keys: &[
-        "expires", "message-ttl", "dead-letter-exchange", "dead-letter-routing-key", "max-length",
-        "max-in-memory-length", "max-in-memory-bytes", "max-priority", "overflow", "queue-mode", "delivery-limit",
-        "ha-mode", "ha-params", "ha-sync-mode", "ha-promote-on-shutdown", "ha-promote-on-failure",
-        "queue-master-locator", "dead-letter-strategy", "target-group-size",
-    ],
+    policy_series: (4, 0),
+    skips_foreign_policies: true,
     is_replicated: true,
     order: Order::Log,
     limit: Limit::Segments,
@@ -496,6 +492,7 @@ const STREAM_4_3: Rules = Rules {
         "x-stream-filter-size-bytes", "x-initial-cluster-size", "x-queue-leader-locator",
     ],
     timeout: Timeout::Nothing,
+    policy_series: (4, 3),
     ..STREAM_4_0
 };
 
@@ -507,7 +504,7 @@ const CLASSIC_LAVINMQ: Rules = Rules {
         "x-delivery-limit", "x-consumer-timeout",
     ],
     ignores_other_arguments: true,
-    foreign_keys: &[],
+    skips_foreign_policies: false,
     ..CLASSIC_4_0
 };
 

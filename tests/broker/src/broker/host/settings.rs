@@ -74,7 +74,8 @@ struct Sources<'s> {
 impl Sources<'_> {
     fn numbers(&self, key: &str) -> impl Iterator<Item = i64> {
         let own = self.arguments.get_i64(key);
-        let numbers = self.policy.numbers(key.trim_start_matches("x-")).chain(own);
+        let of_policy = self.by_policy(key).and_then(|value| value.as_i64());
+        let numbers = of_policy.into_iter().chain(own);
         numbers.filter(move |_| self.rules.heeds(key))
     }
 
@@ -92,18 +93,21 @@ impl Sources<'_> {
             .map(|it| it.try_into().unwrap_or(usize::MAX))
     }
 
-    fn by_policy(&self, key: &str) -> Option<&str> {
-        self.policy.text(key.trim_start_matches("x-"))
+    fn by_policy(&self, key: &str) -> Option<Value<'_>> {
+        self.policy.value(key.trim_start_matches("x-"))
     }
 
-    fn argument_first(&self, key: &str) -> Option<&str> {
-        let text: Option<&str> = self.arguments.get_str(key).or(self.by_policy(key));
-        text.filter(|_| self.rules.heeds(key))
+    fn argument_first(&self, key: &str) -> Option<String> {
+        self.first_text(key, [self.arguments.get(key), self.by_policy(key)])
     }
 
-    fn policy_first(&self, key: &str) -> Option<&str> {
-        let text: Option<&str> = self.by_policy(key).or(self.arguments.get_str(key));
-        text.filter(|_| self.rules.heeds(key))
+    fn policy_first(&self, key: &str) -> Option<String> {
+        self.first_text(key, [self.by_policy(key), self.arguments.get(key)])
+    }
+
+    fn first_text(&self, key: &str, values: [Option<Value<'_>>; 2]) -> Option<String> {
+        let text = values.iter().flatten().find_map(Value::as_str);
+        text.filter(|_| self.rules.heeds(key)).map(str::to_owned)
     }
 
     fn overflow(&self) -> Overflow {
@@ -111,7 +115,7 @@ impl Sources<'_> {
             true => self.policy_first("x-overflow"),
             false => self.argument_first("x-overflow"),
         };
-        match chosen {
+        match chosen.as_deref() {
             Some("reject-publish") => Overflow::Reject,
             Some("reject-publish-dlx") if self.rules.limit == Limit::Exact => {
                 Overflow::RejectAndDeadLetter
@@ -121,11 +125,12 @@ impl Sources<'_> {
     }
 
     fn dead_letters(&self, overflow: Overflow) -> Option<DeadLetters> {
-        let name = |key| Name::try_from(self.argument_first(key)?.to_owned()).ok();
+        let name = |key| Name::try_from(self.argument_first(key)?).ok();
         Some(DeadLetters {
             exchange: name("x-dead-letter-exchange")?,
             key: name("x-dead-letter-routing-key"),
-            at_least_once: self.argument_first("x-dead-letter-strategy") == Some("at-least-once")
+            at_least_once: self.argument_first("x-dead-letter-strategy").as_deref()
+                == Some("at-least-once")
                 && overflow == Overflow::Reject,
         })
     }
@@ -153,8 +158,8 @@ impl Sources<'_> {
             time("x-delayed-retry-min")?,
         );
         Some(Retry {
-            after_failure: matches!(when, "all" | "failed"),
-            after_return: matches!(when, "all" | "returned"),
+            after_failure: matches!(&*when, "all" | "failed"),
+            after_return: matches!(&*when, "all" | "returned"),
             step,
             max: time("x-delayed-retry-max").unwrap_or(step),
         })
@@ -186,7 +191,7 @@ impl Settings {
             expires: sources.time("x-expires"),
             max_length: sources.count("x-max-length"),
             max_bytes: sources.count("x-max-length-bytes"),
-            max_age: sources.policy_first("x-max-age").and_then(age),
+            max_age: sources.policy_first("x-max-age").as_deref().and_then(age),
             segment_bytes: sources
                 .count("x-stream-max-segment-size-bytes")
                 .unwrap_or(SEGMENT_BYTES),
@@ -208,5 +213,44 @@ impl Settings {
     pub(super) fn cost(&self) -> usize {
         let levels = 32 * usize::from(self.max_priority);
         2048 + levels + 2 * (self.declared.queue.len() + self.declared.arguments.encoded_len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use amqp_codec::table;
+
+    use super::super::super::pattern::Compiler;
+    use super::super::policy::{Policies, Policy};
+    use super::super::rules::Version;
+    use super::*;
+
+    #[test]
+    fn the_larger_of_two_lower_bounds_counts() {
+        let mut policies = Policies::default();
+        for (is_operators, minimum, size) in [(false, 5, 3), (true, 3, 5)] {
+            let policy = Policy {
+                name: "p".to_owned(),
+                pattern: Compiler::default().policy("").unwrap(),
+                apply_to: "all".to_owned(),
+                priority: 0,
+                definition: table! {
+                    "delayed-retry-type" => "all",
+                    "delayed-retry-min" => minimum,
+                    "target-group-size" => size,
+                },
+                is_operators,
+            };
+            policies.add(policy).unwrap();
+        }
+
+        let declared = queue::Declare::default();
+        let merged = policies.merged(&declared.queue, "quorum").unwrap();
+        assert_eq!(merged.get_i64("target-group-size"), Some(5));
+
+        let [_, quorum, _] = Version::V4_3.queue_types();
+        let applied = policies.of_queue(&declared.queue, quorum).unwrap();
+        let retry = Settings::new(quorum, declared, applied).retry.unwrap();
+        assert_eq!(retry.step, Duration::from_millis(5));
     }
 }
