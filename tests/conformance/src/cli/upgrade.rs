@@ -20,15 +20,10 @@ use super::progress::Progress;
 use super::{Complaint, alarm, say, target};
 use crate::compare::Kind;
 use crate::fuzz::Broker;
-use crate::report::text::cut;
 use crate::target::Target;
 use crate::upgrade::{self, ClassicQueues, Inventory, Plan, Run, Sides, Summary};
 use crate::{escape, input};
 use report::Report;
-
-/// A run shows so many warnings about policies, each cut to this width.
-const WARNINGS_MAX: usize = 8;
-const WARNING_WIDTH: usize = 500;
 
 #[derive(Debug, Args)]
 pub(super) struct UpgradeArguments {
@@ -164,14 +159,14 @@ impl Check<'_> {
             inventory.leave_out_unchanged_queues();
         }
         let mut report = Report::new(self.compared.clone(), self.arguments.to, &inventory);
+        if let Ok(sides) = sides {
+            report.warnings = self.warnings(sides);
+        }
 
         // An error here must not skip the clean-up.
-        let mut said = say(out, &report.heading());
+        let said = say(out, &report.heading());
         let mut summary = match sides {
-            Ok(sides) if said.is_ok() => {
-                said = say(out, &self.warnings(sides));
-                self.play(&inventory, sides).await
-            }
+            Ok(sides) if said.is_ok() => self.play(&inventory, sides).await,
             sides => Summary {
                 obstacle: sides.err(),
                 ..Summary::default()
@@ -209,21 +204,19 @@ impl Check<'_> {
         })
     }
 
-    fn warnings(&self, sides: Sides) -> String {
+    /// Those about the versions come first.
+    fn warnings(&self, sides: Sides) -> Vec<String> {
+        let mut warnings = sides.warnings();
         let Some(export) = &self.export else {
-            return String::new();
+            return warnings;
         };
-        let mut warnings = upgrade::warnings(export, &self.brokers[0], sides.old);
+        warnings.extend(upgrade::warnings(export, &self.brokers[0], sides.old));
         if self.arguments.new_broker() == NewBroker::Live {
             let mut further = upgrade::warnings(export, &self.brokers[1], sides.new);
             further.retain(|warning| !warnings.contains(warning));
             warnings.extend(further);
         }
-
-        let shown = warnings.iter().take(WARNINGS_MAX);
-        shown
-            .map(|warning| format!("warning: {}\n", cut(warning, WARNING_WIDTH)))
-            .collect()
+        warnings
     }
 
     async fn play(&self, inventory: &Inventory, sides: Sides) -> Summary {

@@ -89,6 +89,7 @@ impl<'a> Cause<'a> {
     fn into_change(self) -> Change {
         let kind = self.first().kind.clone();
         let title = self.title();
+        let remedy = self.first().remedy.clone();
 
         let cases = self.differences.into_iter().map(|difference| Case {
             when: vec![difference.when],
@@ -104,6 +105,7 @@ impl<'a> Cause<'a> {
         Change {
             kind,
             title,
+            remedy,
             evidence: Evidence::Tried,
             cases,
         }

@@ -6,12 +6,21 @@ use serde::Serialize;
 
 use crate::compare::{Class, Kind};
 
+// The remedies that tried and read changes share.
+
+/// A stricter limit wins, wherever it is set. RabbitMQ 3 refuses -1 in a policy.
+pub(super) const LIFT_LIMIT: &str = "set \"delivery-limit\": -1 in the policy of these queues on \
+    RabbitMQ 4, and give them no other limit";
+pub(super) const SPLIT_BINDING: &str = "replace the binding by others with at most two # each";
+
 /// One cause, and all that follows from it.
 #[derive(Debug, Serialize)]
 pub(crate) struct Change {
     pub(crate) kind: Kind,
     /// True of each case.
     pub(crate) title: String,
+    /// What to do about it, in one line.
+    pub(crate) remedy: String,
     pub(crate) evidence: Evidence,
     pub(crate) cases: Vec<Case>,
 }

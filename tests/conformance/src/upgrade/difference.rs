@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::argument::Argument;
 use super::outcome::{Fact, Outcome};
+use super::remedies;
 use super::scenario::Title;
 use super::shape::Setting;
 use super::step::{Observation, Step};
@@ -14,6 +15,7 @@ use crate::compare::{Class, Kind};
 pub(super) struct Difference<'a> {
     pub(super) kind: Kind,
     pub(super) effect: Effect,
+    pub(super) remedy: String,
     pub(super) when: String,
     pub(super) before: String,
     pub(super) now: String,
@@ -48,6 +50,7 @@ pub(super) fn find<'a>(trial: &Trial<'a>, [old, new]: &[Outcome; 2]) -> Vec<Diff
                 let effect = effect(trial, *step, before, now);
                 found.push(Difference {
                     kind: kind(trial, &effect),
+                    remedy: remedy(trial, &effect),
                     effect,
                     when: trial.when(),
                     before: old.describe(before),
@@ -95,6 +98,17 @@ fn kind(trial: &Trial<'_>, effect: &Effect) -> Kind {
     Kind::new(class).with(name.split('+'))
 }
 
+fn remedy(trial: &Trial<'_>, effect: &Effect) -> String {
+    match effect {
+        Effect::NowRefused => remedies::for_refusal(trial),
+        Effect::RefusedDifferently => remedies::FOR_OTHER_REFUSAL.to_owned(),
+        Effect::NowWorks => remedies::FOR_ENDED_REFUSAL.to_owned(),
+        Effect::MessageMissing => remedies::FOR_MISSING_MESSAGE.to_owned(),
+        Effect::OtherDetail(name) => remedies::for_detail(name),
+        Effect::Expected(_) | Effect::Other(_) => remedies::for_result(trial),
+    }
+}
+
 fn in_details<'a>(trial: &Trial<'a>, before: &Details, now: &Details) -> Vec<Difference<'a>> {
     let mut found = Vec::new();
     for key in BTreeSet::from_iter(before.keys().chain(now.keys())) {
@@ -113,9 +127,11 @@ fn in_details<'a>(trial: &Trial<'a>, before: &Details, now: &Details) -> Vec<Dif
         } else {
             name
         };
+        let effect = Effect::OtherDetail(cause.to_owned());
         found.push(Difference {
             kind: Kind::new(*class).with([cause]),
-            effect: Effect::OtherDetail(cause.to_owned()),
+            remedy: remedy(trial, &effect),
+            effect,
             when: trial.when(),
             before: describe(before),
             now: describe(now),

@@ -8,7 +8,7 @@ use super::change::Change;
 use super::copy;
 use super::names::{self, Names};
 use super::reading::Reading;
-use super::rules::{QueueType, Series, is_mirroring_key};
+use super::rules::{QueueType, Refusals, Series, is_mirroring_key};
 use super::shape::Shapes;
 use super::side::{Queue, Sides, type_argument};
 
@@ -37,7 +37,9 @@ impl Inventory {
             inventory.add_export(export, sides);
         }
         if export.is_none_or(|export| export.queues.is_empty()) {
-            inventory.add_queues(&common_queues(sides), sides, |_, _| {});
+            let common = common_queues(sides);
+            let additions = Refusals::of_additions(&common, sides.rules());
+            inventory.add_queues(&common, &additions, sides, |_, _| {});
         }
         inventory
     }
@@ -47,26 +49,35 @@ impl Inventory {
         let bindings = with_many_wildcards(export).map(|binding| names.of_binding(binding));
         let bindings = BTreeSet::from_iter(bindings);
 
+        let additions = Refusals::of_additions(export, sides.rules());
         let mut reading = Reading::new(export, sides);
-        self.add_queues(export, sides, |queue, name| reading.add_queue(queue, name));
-        self.read = reading.finish(&bindings);
+        self.add_queues(export, &additions, sides, |queue, name| {
+            reading.add_queue(queue, name)
+        });
+        let read = reading.finish(&bindings);
+        self.read = read.changes;
+        for name in &read.uncertain_routes {
+            let what = "whether each dead letter reaches a queue, which the export leaves open";
+            self.leave_out(what.to_owned(), name);
+        }
         self.bindings = Some(bindings);
 
         self.leave_out_exchanges(export);
         self.leave_out_policies(export, sides);
     }
 
-    fn add_queues(
+    fn add_queues<'e>(
         &mut self,
-        export: &Export,
+        export: &'e Export,
+        additions: &'e Refusals<'e>,
         sides: &Sides,
-        mut read: impl FnMut(&Queue<'_>, &str),
+        mut read: impl FnMut(&Queue<'e>, &str),
     ) {
         let names = Names::new(export);
         let [exporter, _] = sides.rules();
         for exported in &export.queues {
             let name = names.of(&exported.declaration.queue, &exported.virtual_host);
-            let queue = match sides.resolve(export, exported) {
+            let queue = match sides.resolve(export, additions, exported) {
                 Ok(queue) => queue,
                 Err(queue_type) => {
                     self.leave_out(format!("the queue type {queue_type}"), &name);

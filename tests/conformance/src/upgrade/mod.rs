@@ -6,7 +6,8 @@
 //!
 //! A `trial` is one of the `scenarios` on a pair of shapes. An `application` takes its `step`s on
 //! one broker, which gives an `outcome`. A `run` does that on both brokers, and folds the
-//! `difference`s by their `causes`. Each cause is one `change` in the report.
+//! `difference`s by their `causes`. Each cause is one `change` in the report, with one of the
+//! `remedies`.
 
 mod application;
 mod argument;
@@ -19,6 +20,7 @@ mod names;
 mod neighbours;
 mod outcome;
 mod reading;
+mod remedies;
 mod rules;
 mod run;
 mod scenario;

@@ -1,25 +1,37 @@
 //! The changes that follow from an export and from RabbitMQ's rules, and that no scenario can try.
 
+mod dead_letters;
 mod exchanges;
 mod findings;
 mod policies;
 mod queues;
-mod refusals;
+mod routes;
+mod routing;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use amqp_broker::Export;
 
 use super::change::Change;
+use super::rules::Refusals;
 use super::side::{Queue, Sides};
 use findings::Findings;
-use refusals::Refusals;
+use routes::Disposal;
+use routing::Id;
 
 pub(super) struct Reading<'e> {
     export: &'e Export,
     sides: Sides,
     refusals: Refusals<'e>,
+    /// Of each queue, on the old side and on the new one.
+    disposals: [BTreeMap<Id<'e>, Disposal>; 2],
     findings: Findings,
+}
+
+pub(super) struct Read {
+    pub(super) changes: Vec<Change>,
+    /// The queues whose dead letters could not be followed to their end.
+    pub(super) uncertain_routes: BTreeSet<String>,
 }
 
 impl<'e> Reading<'e> {
@@ -27,12 +39,13 @@ impl<'e> Reading<'e> {
         Self {
             export,
             sides: *sides,
-            refusals: Refusals::new(export, sides),
+            refusals: Refusals::on_import(export, sides.rules()),
+            disposals: Default::default(),
             findings: Findings::default(),
         }
     }
 
-    pub(super) fn add_queue(&mut self, queue: &Queue<'_>, name: &str) {
+    pub(super) fn add_queue(&mut self, queue: &Queue<'e>, name: &str) {
         if !self.sides.differ() {
             return;
         }
@@ -49,10 +62,19 @@ impl<'e> Reading<'e> {
             self.equal_priority(&chosen.policies, Some(name));
             self.equal_priority(&chosen.operator_policies, Some(name));
         }
+
+        let own_name = queue.exported.declaration.queue.as_str();
+        let id = (&*queue.exported.virtual_host, own_name.unwrap_or_default());
+        let [old, new] = self.sides.rules();
+        self.disposals[0].insert(id, Disposal::new(old, &queue.old));
+        self.disposals[1].insert(id, Disposal::new(new, &queue.new));
     }
 
     /// `bindings` are those whose topic key has more than two `#`.
-    pub(super) fn finish(mut self, bindings: &BTreeSet<String>) -> Vec<Change> {
+    pub(super) fn finish(mut self, bindings: &BTreeSet<String>) -> Read {
+        self.pattern_syntax();
+
+        let mut uncertain_routes = BTreeSet::new();
         if self.sides.differ() {
             for policy in &self.export.policies {
                 self.import(policy, None);
@@ -63,7 +85,11 @@ impl<'e> Reading<'e> {
             self.policies_of_exchanges();
             self.delayed_messages();
             self.binding_keys(bindings);
+            uncertain_routes = self.dead_letter_routes();
         }
-        self.findings.into_changes()
+        Read {
+            changes: self.findings.into_changes(),
+            uncertain_routes,
+        }
     }
 }

@@ -5,12 +5,14 @@
 //! [`Series::effective_policy`] merges the two, and [`Series::settings`] weighs the result against
 //! the queue's arguments. [`Series::refused_keys`] says what a node refuses to import.
 //!
-//! Each rule names the module of RabbitMQ that it was read from.
+//! Each rule names the module of RabbitMQ that it was read from. The rules that the in-memory
+//! broker shares are in `amqp_broker::effective_policy`.
 
 mod operator_policy;
+mod pattern_syntax;
 mod policy_choice;
-mod precedence;
 mod queue_type;
+mod refusals;
 mod series;
 mod settings;
 mod validation;
@@ -20,7 +22,9 @@ mod fixtures;
 #[cfg(test)]
 mod on_rabbitmq;
 
+pub(crate) use pattern_syntax::RegexLibrary;
 pub(crate) use policy_choice::{Chosen, choose_for_exchange};
 pub(crate) use queue_type::QueueType;
+pub(crate) use refusals::Refusals;
 pub(crate) use series::{Series, is_mirroring_key};
 pub(crate) use settings::{Setting, Source};

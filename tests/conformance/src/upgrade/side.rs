@@ -1,11 +1,11 @@
 //! The two sides of a comparison, as far as they decide what becomes of an exported queue.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use amqp_broker::{Export, ExportedPolicy, ExportedQueue};
 use amqp_codec::Value;
 
-use super::rules::{Chosen, QueueType, Series, Setting};
+use super::rules::{Chosen, QueueType, Refusals, RegexLibrary, Series, Setting};
 use super::shape::TYPE;
 
 /// Some versions of RabbitMQ store this in place of a missing `x-queue-type`.
@@ -17,6 +17,8 @@ pub(crate) struct Side {
     /// The series of RabbitMQ that the broker is, or imitates. `None` for another product.
     pub(super) series: Option<Series>,
     pub(super) is_imitation: bool,
+    /// What compiles the patterns of its policies, if we know that.
+    pub(super) regex_library: Option<RegexLibrary>,
     /// The type of a durable queue that is declared without one. `None` if the broker was silent.
     pub(crate) default_type: Option<QueueType>,
 }
@@ -87,11 +89,39 @@ impl Sides {
         [self.old, self.new].map(|side| side.series.unwrap_or(known))
     }
 
+    /// A sentence for each way in which the versions limit what a report is worth.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let newest = Series::NEWEST;
+        let series = BTreeSet::from_iter(self.old.series.into_iter().chain(self.new.series));
+        let unknown = series.into_iter().filter(|series| *series > newest);
+        let mut warnings = Vec::from_iter(unknown.map(|series| {
+            format!(
+                "RabbitMQ {series} is newer than this program's rules, which end with {newest}. \
+                 Only the scenarios are tried on it. Its policies, imports and dead-letter routes \
+                 are judged as on {newest}, so later changes to them are missing"
+            )
+        }));
+
+        if let Some((old, new)) = self.old.series.zip(self.new.series)
+            && new < old
+        {
+            let advice = match self.new.is_imitation {
+                true => "; to check an upgrade, name the new broker with --with",
+                false => "",
+            };
+            warnings.push(format!("this is a downgrade, from {old} to {new}{advice}"));
+        }
+        warnings
+    }
+
+    /// `additions` are the keys that the old side cannot have.
+    ///
     /// # Errors
     /// The name of the queue's type, if that belongs to a plugin.
     pub(super) fn resolve<'e>(
         &self,
         export: &'e Export,
+        additions: &'e Refusals<'e>,
         exported: &'e ExportedQueue,
     ) -> Result<Queue<'e>, &'e str> {
         let [old_type, new_type] = self.types(export, exported)?;
@@ -99,7 +129,10 @@ impl Sides {
         let matches = export.policies_matching(&exported.virtual_host, &name);
 
         let [old_rules, new_rules] = self.rules();
-        let old = Effective::new(old_rules, old_type, exported, &matches.matching);
+        let on_old_side = matches.matching.iter();
+        let on_old_side =
+            Vec::from_iter(on_old_side.filter_map(|policy| additions.importable(policy)));
+        let old = Effective::new(old_rules, old_type, exported, &on_old_side);
         let new = Effective::new(new_rules, new_type, exported, &matches.matching);
 
         let mut undecided = matches.undecided;

@@ -9,6 +9,8 @@ use super::shape::Setting;
 /// In milliseconds.
 pub(super) const SHORT_TTL: i64 = 50;
 pub(super) const WAIT: Duration = Duration::from_millis(200);
+/// How often [`Step::KeepFailing`] gives a message back.
+pub(super) const FAILURES_MAX: u32 = 30;
 pub(super) const MIB: usize = 1 << 20;
 pub(super) const DECLARE: Step = Step::Declare(&[]);
 pub(super) const CONSUME: Step = Step::Consume(Consumer::Ordinary);

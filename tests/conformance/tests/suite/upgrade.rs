@@ -1,4 +1,6 @@
-//! The command `upgrade-check`, with brokers in memory on both sides.
+//! The command `upgrade-check`, with brokers in memory on both sides unless a test names a node.
+
+mod on_rabbitmq;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -8,6 +10,7 @@ use amqp_codec::{Method, MethodId, ReplyCode, basic, channel, connection, queue}
 use amqp_tests::wrong::{
     Fault, Out, Passing, Unit, drops, fault, frames, nothing, rewrites, serve,
 };
+use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use crate::compare::behind;
@@ -79,6 +82,30 @@ async fn between(old: Fault, new: Fault, definitions: &Value, options: &str) -> 
         "",
     )
     .await
+}
+
+/// The URL of a relay at which the broker claims to be this RabbitMQ, on this Erlang. It ends a
+/// run early, which leaves what is read from the export.
+async fn claiming(broker: &Broker, version: &'static str, erlang: &'static str) -> String {
+    let claim = rewrites(move |start: &mut connection::Start<'static>| {
+        start.server_properties = amqp_codec::table! {
+            "product" => "RabbitMQ",
+            "version" => version,
+            "platform" => format!("Erlang/OTP {erlang}"),
+        };
+    });
+    let address = serve(broker.address(), claim).await;
+    format!("amqp://{}", serve(address, at_a_limit()).await)
+}
+
+fn at_a_limit() -> Fault {
+    frames(|frame, out| match frame.method() {
+        Some(Method::QueueBind(_)) => {
+            let close = channel::Close::new(ReplyCode::NOT_ALLOWED, "the limit (1) is reached");
+            out.tell_client(&Unit::method(frame.channel, &close));
+        }
+        _ => out.tell_server(&frame),
+    })
 }
 
 /// Keeps all that clients send.
@@ -285,6 +312,72 @@ async fn one_broker_previews_quorum_queues_without_the_settings_that_they_refuse
 }
 
 #[tokio::test]
+async fn the_remedies_for_tried_changes_remove_them() {
+    let broker = Broker::builder().version(Version::V4_3).start().await;
+    let broker = broker.expect("a port");
+    let options = format!("{} --to quorum", broker.url());
+    let arguments = json!({"x-max-priority": 5, "x-queue-mode": "lazy"});
+    let plain = json!({"queues": [{"name": "q", "auto_delete": true, "arguments": arguments}]});
+    let remedied = json!({
+        "policies": [{"name": "p", "pattern": "", "definition": {"delivery-limit": -1}}],
+        "queues": [{"name": "q", "arguments": {"x-expires": 1}}],
+    });
+
+    let (before, after) = tokio::join!(check(&options, &plain, ""), check(&options, &remedied, ""));
+    for (kind, words) in [
+        ("messages:delivery-limit", r#"set "delivery-limit": -1"#),
+        ("answer:x-max-priority", "remove x-max-priority"),
+        ("answer:x-queue-mode", "remove x-queue-mode"),
+        (
+            "answer:auto-delete",
+            "without auto-delete, and with x-expires",
+        ),
+    ] {
+        let remedy = before.change(kind)["remedy"].as_str().expect(kind);
+        assert!(remedy.contains(words), "{remedy}");
+        assert!(!after.kinds().contains(&kind), "{}", after.text);
+    }
+    assert!(!after.text.contains("[messages:"), "{}", after.text);
+    let remedies = before.text.matches("\n  What to do: ").count();
+    assert_eq!(remedies, before.kinds().len());
+}
+
+#[tokio::test]
+async fn the_first_lines_tell_of_a_version_beyond_the_rules_and_of_a_downgrade() {
+    let broker = Broker::builder().version(Version::V4_3).start().await;
+    let broker = broker.expect("a port");
+    let v4_3 = claiming(&broker, "4.3.6", "27.3").await;
+    let v4_4 = claiming(&broker, "4.4.0", "29.0").await;
+    let v5_0 = claiming(&broker, "5.0.0-rc.1", "29.0").await;
+    let mut definitions = no_copies();
+    definitions["policies"] =
+        json!([{"name": "p", "pattern": r"^q[\w-.]", "definition": {"expires": 1}}]);
+
+    let newer = |series| format!("RabbitMQ {series} is newer than this program's rules");
+    let downgrade = "this is a downgrade, from 4.4 to 4.3; to check an upgrade".to_owned();
+    let rows = [
+        // The brokers, the warnings, and whether Erlang gets PCRE2.
+        (format!("{v4_3} --with {v5_0}"), vec![newer("5.0")], true),
+        (v4_4, vec![newer("4.4"), downgrade], false),
+        (v4_3, vec![], true),
+    ];
+    let runs = rows
+        .iter()
+        .map(|(brokers, ..)| check(brokers, &definitions, ""));
+    for (checked, (_, warnings, gets_pcre2)) in join_all(runs).await.iter().zip(&rows) {
+        let lines = checked.text.lines().skip(2);
+        let found = Vec::from_iter(lines.map_while(|line| line.strip_prefix("warning: ")));
+        assert_eq!(found.len(), warnings.len(), "{}", checked.text);
+        for (found, expected) in found.iter().zip(warnings) {
+            assert!(found.starts_with(expected), "{found}");
+        }
+        assert_eq!(checked.json["warnings"], json!(found));
+        let is_refused = checked.kinds().contains(&"answer:pattern-syntax");
+        assert_eq!(is_refused, *gets_pcre2, "{}", checked.text);
+    }
+}
+
+#[tokio::test]
 async fn an_entry_whose_cases_differ_has_a_title_that_fits_them_all() {
     // The old broker refuses a global prefetch only on a quorum queue, and the new one the reverse.
     let old = Broker::start().await.expect("a port");
@@ -431,19 +524,12 @@ async fn the_same_refusal_for_another_reason_is_a_change() {
 #[tokio::test]
 async fn what_has_no_result_does_not_pass() {
     let deaf = || drops(MethodId::BASIC_DELIVER);
-    let full = frames(|frame, out| match frame.method() {
-        Some(Method::QueueBind(_)) => {
-            let close = channel::Close::new(ReplyCode::NOT_ALLOWED, "the limit (1) is reached");
-            out.tell_client(&Unit::method(frame.channel, &close));
-        }
-        _ => out.tell_server(&frame),
-    });
     let queue = no_copies();
     let brief = "--timeout-factor 0.3";
     let (silent, losing, limited) = tokio::join!(
         between(deaf(), deaf(), &queue, brief),
         between(nothing(), deaf(), &queue, brief),
-        between(nothing(), full, &queue, ""),
+        between(nothing(), at_a_limit(), &queue, ""),
     );
 
     assert!(

@@ -14,6 +14,7 @@ use crate::upgrade::{self, Case, Change, Evidence, Inventory, NotTried, Summary}
 /// The text stays within these limits. JSON has everything.
 const WIDTH: usize = 500;
 const NAMES_MAX: usize = 8;
+const WARNINGS_MAX: usize = 8;
 const NAME_WIDTH: usize = 56;
 /// For a change that was read, which can have a case for each policy.
 const CASES_MAX: usize = 8;
@@ -27,6 +28,7 @@ pub(super) struct Report {
     brokers: Vec<Compared>,
     #[serde(skip_serializing_if = "Option::is_none")]
     to: Option<To>,
+    pub(super) warnings: Vec<String>,
     queues: usize,
     shapes: usize,
     scenarios: usize,
@@ -73,7 +75,9 @@ impl Report {
             Some(To::Quorum) => format!("from {old} to quorum queues on {new}"),
         };
         let counts = format!("queues: {}, shapes: {}\n", self.queues, self.shapes);
-        line(sides) + &counts
+        let warnings = self.warnings.iter().take(WARNINGS_MAX);
+        let warnings = warnings.map(|warning| line(format!("warning: {warning}")));
+        line(sides) + &counts + &String::from_iter(warnings)
     }
 
     pub(super) fn text(&self) -> String {
@@ -142,7 +146,7 @@ fn page(change: &Change) -> String {
     if shown < change.cases.len() {
         text += &format!("  and {} more cases\n", change.cases.len() - shown);
     }
-    text
+    text + &line(format!("  What to do: {}", change.remedy))
 }
 
 fn paragraph(case: &Case) -> String {

@@ -15,9 +15,8 @@ use crate::failure::Failure;
 use crate::shorthand::{method, short};
 use crate::upgrade::argument::Argument;
 use crate::upgrade::rules::QueueType;
-use crate::upgrade::step::{Consumer, SHORT_TTL, Way};
+use crate::upgrade::step::{Consumer, FAILURES_MAX, SHORT_TTL, Way};
 
-const FAILURES_MAX: u32 = 30;
 const RETRIES: u32 = 3;
 /// A node can be told to put these on each message.
 const STAMPS: [&str; 3] = ["timestamp", "timestamp_in_ms", "x-routed-by"];

@@ -1,3 +1,5 @@
+mod dead_letters;
+
 use serde_json::{Value, json};
 
 use super::*;
@@ -455,4 +457,49 @@ fn only_a_topic_binding_has_wildcards_and_the_imitation_gets_them_read() {
 
     sides.new.is_imitation = true;
     assert_eq!(names(&inventory(&definitions, sides)), ["answer:routing"]);
+}
+
+#[test]
+fn each_remedy_removes_its_entry() {
+    let mirrored = || json!({"ha-mode": "all", "max-length": 1});
+    let locator = || json!({"queue-master-locator": "random", "max-length": 1});
+    let length = |length: u32| json!({"max-length": length});
+    let one = |definition| json!([policy("p", "", 0, definition)]);
+    let two = |priority| {
+        json!([
+            policy("p", "", 0, length(1)),
+            policy("q", "", priority, length(2))
+        ])
+    };
+    let only_for = |apply_to: &str, definition| {
+        let mut policy = policy("own", "", 1, definition);
+        policy["apply-to"] = apply_to.into();
+        json!([policy])
+    };
+    let timeout = || one(json!({"consumer-timeout": 1}));
+    let expires = || json!({"expires": 9});
+    let classic = || queue("q", "classic");
+    let quorum = || queue("q", "quorum");
+    let expiring = json!({"name": "q", "arguments": {"x-queue-type": "quorum", "x-expires": 5}});
+
+    #[rustfmt::skip]
+    let rows = [
+        // The entry, words of its remedy; the policies and the queue before, and after.
+        ("messages:mirroring", "x-queue-type = quorum", (one(mirrored()), classic()), (one(mirrored()), quorum())),
+        ("answer:import-mirroring", "remove the ha- keys", (one(mirrored()), classic()), (one(length(1)), classic())),
+        ("answer:import-queue-master-locator", "remove queue-master-locator", (one(locator()), classic()), (one(length(1)), classic())),
+        ("messages:settings-after-import", "apply-to", (one(mirrored()), quorum()), (only_for("classic_queues", mirrored()), quorum())),
+        ("messages:effective-settings", "remove the arguments", (one(expires()), expiring), (only_for("quorum_queues", expires()), quorum())),
+        ("messages:equal-priority", "a higher priority", (two(0), classic()), (two(1), classic())),
+        ("queues:consumer-timeout", "x-queue-type = quorum", (timeout(), classic()), (timeout(), quorum())),
+    ];
+    for (kind, words, before, after) in rows {
+        let [before, after] = [before, after].map(|(policies, queue)| {
+            let found = inventory(&json!({"policies": policies, "queues": [queue]}), upgrade());
+            let mut changes = found.read.into_iter();
+            changes.find(|change| change.kind.to_string() == kind)
+        });
+        assert!(before.expect(kind).remedy.contains(words), "{kind}");
+        assert!(after.is_none(), "{after:?}");
+    }
 }

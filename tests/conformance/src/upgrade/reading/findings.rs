@@ -1,13 +1,16 @@
-//! What can be read from an export: each finding's name and title, and its cases.
+//! What can be read from an export: each finding's name, title and remedy, and its cases.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::compare::{Class, Kind};
-use crate::upgrade::change::{Case, Change, Evidence};
+use crate::upgrade::change::{Case, Change, Evidence, LIFT_LIMIT, SPLIT_BINDING};
 
 /// In the order of a report.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Finding {
+    DeadLetterCycle,
+    InheritedDeliveryCount,
+    UnroutableDeadLetters,
     Mirroring,
     OtherSettings,
     OtherSettingsAfterImport,
@@ -16,6 +19,7 @@ pub(super) enum Finding {
     MirroringRefused,
     /// The new broker refuses this key of a policy.
     KeyRefused(String),
+    PatternSyntax,
     DelayedMessages,
     BindingKey,
     DefaultType,
@@ -39,6 +43,9 @@ impl Finding {
     fn kind(&self) -> Kind {
         let named = |class, name: &str| Kind::new(class).with([name]);
         match self {
+            Self::DeadLetterCycle => named(Class::Messages, "dead-letter-cycle"),
+            Self::InheritedDeliveryCount => named(Class::Messages, "inherited-delivery-count"),
+            Self::UnroutableDeadLetters => named(Class::Messages, "unroutable-dead-letters"),
             Self::Mirroring => named(Class::Messages, "mirroring"),
             Self::OtherSettings => named(Class::Messages, "effective-settings"),
             Self::OtherSettingsAfterImport => named(Class::Messages, "settings-after-import"),
@@ -46,6 +53,7 @@ impl Finding {
             Self::UndecidedPolicy => named(Class::Messages, "undecided-policy"),
             Self::MirroringRefused => named(Class::Answer, "import-mirroring"),
             Self::KeyRefused(key) => named(Class::Answer, &format!("import-{key}")),
+            Self::PatternSyntax => named(Class::Answer, "pattern-syntax"),
             Self::DelayedMessages => named(Class::Answer, "x-delayed-message"),
             Self::BindingKey => named(Class::Answer, "routing"),
             Self::DefaultType => named(Class::Queues, "default-queue-type"),
@@ -55,6 +63,13 @@ impl Finding {
 
     fn title(&self) -> String {
         let title = match self {
+            Self::DeadLetterCycle => "A message at its delivery limit is now dropped as a cycle",
+            Self::InheritedDeliveryCount => {
+                "A dead letter keeps its delivery count, so its next queue drops it sooner"
+            }
+            Self::UnroutableDeadLetters => {
+                "A message at its delivery limit is now dead-lettered, but reaches no queue"
+            }
             Self::Mirroring => "Classic queues are no longer mirrored",
             Self::OtherSettings => "Policies and arguments give a queue other settings",
             Self::OtherSettingsAfterImport => {
@@ -66,12 +81,55 @@ impl Finding {
             Self::KeyRefused(key) => {
                 &format!("The import of the file is refused for a policy's {key}")
             }
+            Self::PatternSyntax => "The import of the file is refused for the syntax of a pattern",
             Self::DelayedMessages => "The plugin for delayed messages no longer runs",
             Self::BindingKey => "A binding with three # in one key is now refused",
             Self::DefaultType => "A queue without x-queue-type gets another type",
             Self::ConsumerTimeout => "A queue no longer times out a stuck consumer",
         };
         title.to_owned()
+    }
+
+    fn remedy(&self) -> String {
+        let remedy = match self {
+            Self::DeadLetterCycle => {
+                &format!("{LIFT_LIMIT}; or dead-letter to a queue that sends nothing back")
+            }
+            Self::InheritedDeliveryCount => LIFT_LIMIT,
+            Self::UnroutableDeadLetters => {
+                &format!("bind a queue for these dead letters; or {LIFT_LIMIT}")
+            }
+            Self::Mirroring => "move these queues to quorum queues, with x-queue-type = quorum",
+            Self::OtherSettings => {
+                "put the values that you want into a policy for this type of queue alone, with the \
+                 highest priority, and remove the arguments that contradict it"
+            }
+            Self::OtherSettingsAfterImport => {
+                "narrow the pattern or the apply-to of the policy that would apply"
+            }
+            Self::EqualPriority => "give the policy that should win a higher priority",
+            Self::UndecidedPolicy => "simplify the pattern in the export, and check again",
+            Self::MirroringRefused => {
+                "remove the ha- keys from the policy, and the policy itself if it has no others"
+            }
+            Self::KeyRefused(key) if key == "pattern" => "shorten the pattern to 1,024 bytes",
+            Self::KeyRefused(key) if key == "apply-to" => "set apply-to to queues",
+            Self::KeyRefused(key) => &format!(
+                "remove {key} from the policy, and the policy itself if it has no other key"
+            ),
+            Self::PatternSyntax => "rewrite that part of the pattern before you upgrade",
+            Self::DelayedMessages => "delay messages in queues with a TTL, and delete the exchange",
+            Self::BindingKey => SPLIT_BINDING,
+            Self::DefaultType => {
+                "give these queues their old type as x-queue-type, in the export and in your \
+                 applications"
+            }
+            Self::ConsumerTimeout => {
+                "move these queues to quorum queues, with x-queue-type = quorum, or watch their \
+                 unacked messages"
+            }
+        };
+        remedy.to_owned()
     }
 }
 
@@ -92,6 +150,7 @@ impl Findings {
         let changes = self.0.into_iter().map(|(finding, cases)| Change {
             kind: finding.kind(),
             title: finding.title(),
+            remedy: finding.remedy(),
             evidence: Evidence::Read,
             cases: cases.into_iter().map(case).collect(),
         });

@@ -52,6 +52,27 @@ impl Reading<'_> {
         }
     }
 
+    /// This depends on the version of Erlang, so also two nodes of one series can differ.
+    pub(super) fn pattern_syntax(&mut self) {
+        let old = self.sides.old.regex_library;
+        let Some(new) = self.sides.new.regex_library.filter(|new| old != Some(*new)) else {
+            return;
+        };
+
+        for policy in &self.export.policies {
+            let Some(construct) = new.refused_construct(&policy.pattern) else {
+                continue;
+            };
+            let name = names::of_policy(policy);
+            let text = Text {
+                when: format!("Importing the {name}, with the pattern {}", policy.pattern),
+                before: format!("{} is read as {}", construct.text, construct.meaning),
+                now: format!("{new} refuses it"),
+            };
+            self.findings.add(Finding::PatternSyntax, text, None);
+        }
+    }
+
     /// These policies apply to one queue or exchange, and have the same priority.
     pub(super) fn equal_priority(&mut self, tied: &[&ExportedPolicy], queue: Option<&str>) {
         let [first, .., last] = tied else {

@@ -49,7 +49,17 @@ impl Reading<'_> {
         let Queue { old, new, .. } = queue;
         let mut keys = differing_keys(old, new);
 
-        let [_, rules] = self.sides.rules();
+        let [old_rules, rules] = self.sides.rules();
+        // A limit of -1 says what was the default before.
+        if old_rules
+            .delivery_limit(old.queue_type, &old.settings)
+            .is_none()
+            && rules
+                .delivery_limit(new.queue_type, &new.settings)
+                .is_none()
+        {
+            keys.remove("delivery-limit");
+        }
         if !rules.has_consumer_timeout(new.queue_type) && keys.remove(CONSUMER_TIMEOUT) {
             let text = Text {
                 when: "Holding a message without acking it".to_owned(),

@@ -1,11 +1,11 @@
-//! How an operator policy limits a policy (`rabbit_policy`, and each key's `merge_policy_value`).
+//! How an operator policy limits a policy.
 
 use std::collections::BTreeMap;
 
 use amqp_broker::ExportedPolicy;
+use amqp_broker::effective_policy::merge;
 use amqp_codec::Value;
 
-use super::precedence::{is_less, is_stricter_delivery_limit};
 use super::{Chosen, Series};
 
 impl Series {
@@ -14,39 +14,13 @@ impl Series {
     pub(crate) fn effective_policy(self, chosen: &Chosen<'_>) -> BTreeMap<String, Value<'static>> {
         let mut effective: BTreeMap<_, _> = entries_of_last(&chosen.policies).collect();
         for (key, operator_value) in entries_of_last(&chosen.operator_policies) {
-            let keeps_policy = effective
-                .get(&key)
-                .is_some_and(|value| self.policy_wins_over_operator(&key, value, &operator_value));
-            if !keeps_policy {
-                effective.insert(key, operator_value);
-            }
+            let value = match effective.remove(&key) {
+                Some(value) => merge(self.numbers(), &key, value, operator_value),
+                None => operator_value,
+            };
+            effective.insert(key, value);
         }
         effective
-    }
-
-    fn policy_wins_over_operator(
-        self,
-        key: &str,
-        value: &Value<'_>,
-        operator_value: &Value<'_>,
-    ) -> bool {
-        match key {
-            "delivery-limit" if self >= Self::V4_0 => {
-                is_stricter_delivery_limit(value, operator_value)
-            }
-            "delivery-limit"
-            | "expires"
-            | "message-ttl"
-            | "max-length"
-            | "max-length-bytes"
-            | "max-in-memory-length"
-            | "max-in-memory-bytes"
-            | "delayed-retry-max" => is_less(value, operator_value),
-            "target-group-size" | "delayed-retry-min" => is_less(operator_value, value),
-            "ha-mode" => mirroring_mode_rank(value) > mirroring_mode_rank(operator_value),
-            "ha-params" => mirror_count_rank(value) > mirror_count_rank(operator_value),
-            _ => false,
-        }
     }
 }
 
@@ -57,18 +31,6 @@ fn entries_of_last<'p>(
     last.into_iter()
         .flat_map(|policy| &policy.definition)
         .map(|(key, value)| (key.to_string(), value.into_owned()))
-}
-
-fn mirroring_mode_rank(mode: &Value<'_>) -> Option<usize> {
-    ["nodes", "exactly", "all"]
-        .iter()
-        .position(|name| mode.as_str() == Some(name))
-}
-
-/// A number of mirrors wins over any list of nodes. Otherwise the larger number or list wins.
-fn mirror_count_rank(parameters: &Value<'_>) -> (Option<i64>, Option<usize>) {
-    let node_count = parameters.as_array().map(|nodes| nodes.len());
-    (parameters.as_i64(), node_count)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Which of the policies that match a queue's name is the queue's policy (`rabbit_policy`).
 
-use amqp_broker::ExportedPolicy;
+use amqp_broker::{ExportedPolicy, effective_policy};
 
 use super::{QueueType, Series};
 
@@ -32,53 +32,8 @@ impl Series {
 
     /// Whether a queue of this type can have the policy, if the pattern matches.
     pub(crate) fn applies(self, policy: &ExportedPolicy, queue_type: QueueType) -> bool {
-        let mut keys = policy.definition.iter().map(|(key, _)| key);
-        self.apply_to_covers(&policy.apply_to, queue_type)
-            && !keys.any(|key| self.ignores_policies_with(&key.to_string(), queue_type))
-    }
-
-    fn apply_to_covers(self, apply_to: &str, queue_type: QueueType) -> bool {
-        let only_this_type = match queue_type {
-            QueueType::Classic => "classic_queues",
-            QueueType::Quorum => "quorum_queues",
-            QueueType::Stream => "streams",
-        };
-        matches!(apply_to, "all" | "queues") || self >= Self::V3_12 && apply_to == only_this_type
-    }
-
-    /// Whether this key makes the type pass over the whole policy, so that one of a lower priority
-    /// applies. Each type lists such keys as `unsupported_policies`.
-    fn ignores_policies_with(self, key: &str, queue_type: QueueType) -> bool {
-        use QueueType::{Classic, Quorum, Stream};
-
-        match key {
-            "max-age" | "stream-max-segment-size-bytes" | "initial-cluster-size" => {
-                queue_type != Stream
-            }
-            "delivery-limit" | "dead-letter-strategy" => queue_type != Quorum,
-            "ha-mode"
-            | "ha-params"
-            | "ha-sync-mode"
-            | "ha-promote-on-shutdown"
-            | "ha-promote-on-failure"
-            | "queue-master-locator"
-            | "queue-mode"
-            | "max-priority" => queue_type != Classic,
-            "expires"
-            | "message-ttl"
-            | "dead-letter-exchange"
-            | "dead-letter-routing-key"
-            | "max-length"
-            | "overflow" => queue_type == Stream,
-            "max-in-memory-length" | "max-in-memory-bytes" => {
-                queue_type == Stream || queue_type == Classic && self >= Self::V3_12
-            }
-            "target-group-size" => queue_type != Quorum && self >= Self::V3_12,
-            "queue-leader-locator" => queue_type == Classic && self < Self::V4_0,
-            "single-active-consumer" => queue_type != Classic && self < Self::V4_2,
-            "selector-fields" | "selector-field-max-bytes" => self >= Self::V4_3,
-            _ => false,
-        }
+        let keys = policy.definition.iter().map(|(key, _)| key);
+        effective_policy::applies(self.numbers(), queue_type.name(), &policy.apply_to, keys)
     }
 }
 

@@ -18,9 +18,15 @@ impl Series {
     pub(crate) const V4_0: Self = Self::new(4, 0);
     pub(crate) const V4_2: Self = Self::new(4, 2);
     pub(crate) const V4_3: Self = Self::new(4, 3);
+    /// The last series whose rules we know.
+    pub(crate) const NEWEST: Self = Self::V4_3;
 
     pub(crate) const fn new(major: u32, minor: u32) -> Self {
         Self { major, minor }
+    }
+
+    pub(super) fn numbers(self) -> (u32, u32) {
+        (self.major, self.minor)
     }
 
     /// Whether a policy can mirror classic queues.
@@ -31,6 +37,12 @@ impl Series {
     /// Whether a node can keep its metadata in Mnesia, which some plugins need.
     pub(crate) fn has_mnesia(self) -> bool {
         self < Self::V4_3
+    }
+
+    /// Whether the failures that a dead letter brings along count towards the delivery limit of its
+    /// next queue (`rabbit_fifo`).
+    pub(crate) fn limits_inherited_failures(self) -> bool {
+        self >= Self::V4_3
     }
 
     /// Whether a topic exchange refuses a binding with this key. The limit came with 4.3.5, and no

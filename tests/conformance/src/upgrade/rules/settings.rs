@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use amqp_broker::effective_policy::{is_less, is_stricter_delivery_limit};
 use amqp_codec::{Table, Value};
 
-use super::precedence::{is_less, is_stricter_delivery_limit};
 use super::validation::may_be_queue_key_of_plugin;
 use super::{QueueType, Series};
 
@@ -31,6 +31,9 @@ enum Winner {
     Lower,
     StricterDeliveryLimit,
 }
+
+/// From 4.0.
+const DEFAULT_DELIVERY_LIMIT: u64 = 20;
 
 /// Each of these keys does nothing without the key beside it.
 const PREREQUISITES: [(&str, &str); 4] = [
@@ -80,6 +83,31 @@ impl Series {
             }
         }
         settings
+    }
+
+    /// How often a queue with these [`settings`](Self::settings) lets a message come back.
+    pub(crate) fn delivery_limit(
+        self,
+        queue_type: QueueType,
+        settings: &BTreeMap<String, Setting>,
+    ) -> Option<u64> {
+        let limit = settings.get("delivery-limit").map(|setting| &setting.value);
+        let limit = match limit {
+            _ if queue_type != QueueType::Quorum => return None,
+            None => return (self >= Self::V4_0).then_some(DEFAULT_DELIVERY_LIMIT),
+            Some(limit) if self >= Self::V4_3 => match limit.as_i64() {
+                Some(limit) => limit,
+                None => return Some(DEFAULT_DELIVERY_LIMIT),
+            },
+            // No count exceeds a string.
+            Some(limit) => limit
+                .as_i64()
+                .or(limit.as_f64().map(|limit| limit as i64))?,
+        };
+        // Before 4.0 a negative limit acts like 0.
+        u64::try_from(limit)
+            .ok()
+            .or((self < Self::V4_0).then_some(0))
     }
 
     fn heeded_keys(self, queue_type: QueueType) -> Vec<(&'static str, Winner)> {

@@ -7,7 +7,8 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::super::fixtures::{definitions, map, read};
-use super::super::{Chosen, QueueType, Series};
+use super::super::pattern_syntax::tests::CASES;
+use super::super::{Chosen, QueueType, RegexLibrary, Series};
 use super::generator::{Generated, generate};
 use super::node::Node;
 
@@ -67,6 +68,8 @@ async fn v4_3_gives_generated_queues_the_policies_that_the_rules_say() {
         mismatches.extend(found.iter().map(|text| format!("seed {seed}: {text}")));
     }
 
+    mismatches.extend(compare_patterns(&node).await);
+
     eprintln!("RabbitMQ {}: {counts:?}", node.series);
     assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 
@@ -80,6 +83,28 @@ async fn v4_3_gives_generated_queues_the_policies_that_the_rules_say() {
             "the exports reach too little: {counts:?}"
         );
     }
+}
+
+/// Returns a line for each pattern of which the node's Erlang thinks otherwise.
+async fn compare_patterns(node: &Node) -> Vec<String> {
+    const RELEASE: &str = "list_to_integer(erlang:system_info(otp_release))";
+    let release = serde_json::from_value(node.call(RELEASE, &json!({})).await);
+    let library = RegexLibrary::of_erlang(release.expect("a number"));
+
+    let mut mismatches = Vec::new();
+    for (refusing, patterns) in CASES {
+        let files = patterns.iter().map(|pattern| {
+            let definition = json!({"expires": 1});
+            json!({"policies": [{"vhost": "/", "name": "p", "pattern": pattern, "definition": definition}]})
+        });
+        let outcomes = node.import(&Vec::from_iter(files)).await;
+        for (pattern, outcome) in patterns.iter().zip(outcomes) {
+            if outcome.is_err() != (refusing == Some(library)) {
+                mismatches.push(format!("{library} gives {outcome:?} for {pattern}"));
+            }
+        }
+    }
+    mismatches
 }
 
 fn seeds() -> Range<u64> {

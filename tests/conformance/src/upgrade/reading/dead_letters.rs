@@ -1,0 +1,102 @@
+//! The losses that show only on the whole route of a dead letter. A copy has no such route.
+
+use std::collections::BTreeSet;
+
+use super::Reading;
+use super::findings::{Finding, Text};
+use super::routes::{Arrival, Loss, Routes};
+use super::routing::Router;
+use crate::upgrade::names::Names;
+use crate::upgrade::step::FAILURES_MAX;
+
+impl Reading<'_> {
+    /// Returns the queues whose dead letters could not be followed to their end.
+    pub(super) fn dead_letter_routes(&mut self) -> BTreeSet<String> {
+        // We do not know the delivery limits of another product.
+        if self.sides.new.series.is_none() {
+            return BTreeSet::new();
+        }
+
+        let [old_rules, new_rules] = self.sides.rules();
+        let [old_queues, new_queues] = &self.disposals;
+        // If the router runs out of steps, the new side must be the one that is left open.
+        let router = Router::new(self.export);
+        let old = Routes::new(old_queues, &router);
+        let new = Routes::new(new_queues, &router);
+
+        let names = Names::new(self.export);
+        for (id @ (host, name), loss) in &new.losses {
+            let Some(limit) = new_queues.get(id).and_then(|queue| queue.delivery_limit) else {
+                continue;
+            };
+            let was_lost = old.losses.contains_key(id);
+            let had_inherited =
+                was_lost && old_rules.limits_inherited_failures() && old.arrivals.contains_key(id);
+            let inherits = new_rules.limits_inherited_failures() && !had_inherited;
+
+            let found = on_route(loss, limit).filter(|_| !was_lost).or_else(|| {
+                let arrival = new.arrivals.get(id).filter(|_| inherits)?;
+                inherited(arrival, limit)
+            });
+            let Some((finding, route, now)) = found else {
+                continue;
+            };
+
+            let before = match old_queues.get(id).and_then(|queue| queue.delivery_limit) {
+                None => "no delivery limit".to_owned(),
+                Some(limit) if was_lost => format!("dropped after {}", deliveries(limit)),
+                Some(limit) => format!("dead-lettered after {}", deliveries(limit)),
+            };
+            let route = names.of(route.join(" -> "), host);
+            let when = format!("Failing a message again and again, on the route {route}");
+            let name = names.of(name, host);
+            self.findings
+                .add(finding, Text { when, before, now }, Some(&name));
+        }
+
+        let uncertain = new.uncertain.iter();
+        uncertain.map(|(host, name)| names.of(name, host)).collect()
+    }
+}
+
+/// A finding, its route, and what happens now.
+type Found<'r> = (Finding, &'r [&'r str], String);
+
+fn on_route<'r>(loss: &'r Loss<'_>, limit: u64) -> Option<Found<'r>> {
+    let (finding, route, end) = match loss {
+        Loss::NoExchange => return None,
+        Loss::NoRoute(route) => (
+            Finding::UnroutableDeadLetters,
+            route,
+            "because no queue of the export gets it",
+        ),
+        Loss::Cycle(route) => (Finding::DeadLetterCycle, route, "as a cycle"),
+    };
+    let deliveries = deliveries(limit);
+    let now = format!("dead-lettered after {deliveries}, and then dropped {end}");
+    Some((finding, route, now))
+}
+
+/// As in the scenarios, a message that outlasts [`FAILURES_MAX`] deliveries counts as kept.
+fn inherited<'r>(arrival: &'r Arrival<'_>, limit: u64) -> Option<Found<'r>> {
+    let left = limit.saturating_sub(arrival.failures.unwrap_or(1));
+    let now = match arrival.failures {
+        _ if limit == 0 || left >= FAILURES_MAX.into() => return None,
+        Some(failures) => format!(
+            "dropped after {}: it arrives with a count of {failures}, and the limit is {limit}",
+            deliveries(left)
+        ),
+        None => format!(
+            "dropped after as little as 1 delivery: each earlier reject counts, and the limit is {limit}"
+        ),
+    };
+    Some((Finding::InheritedDeliveryCount, &arrival.route, now))
+}
+
+/// How often a queue delivers a message that may come back so many times.
+fn deliveries(returns: u64) -> String {
+    match returns {
+        0 => "1 delivery".to_owned(),
+        _ => format!("{} deliveries", returns.saturating_add(1)),
+    }
+}

@@ -1,0 +1,173 @@
+//! Follows a message that keeps failing from queue to queue, on one side (`rabbit_dead_letter`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::routing::{Id, Key, Router};
+use crate::upgrade::rules::Series;
+use crate::upgrade::side::Effective;
+
+/// A route is followed through so many queues.
+const LENGTH_MAX: usize = 16;
+
+/// What a queue does with a message that nobody acks.
+pub(super) struct Disposal {
+    pub(super) delivery_limit: Option<u64>,
+    has_ttl: bool,
+    exchange: Option<String>,
+    routing_key: Option<String>,
+    /// With at-least-once, a dead letter that no queue takes stays in its own.
+    keeps_unrouted: bool,
+}
+
+/// Why a message is gone after it has exceeded the delivery limit of a queue.
+pub(super) enum Loss<'q> {
+    NoExchange,
+    /// No queue gets the dead letters of the last of these queues.
+    NoRoute(Vec<&'q str>),
+    /// The last of these queues is one that the message has left, and nobody has rejected it since.
+    Cycle(Vec<&'q str>),
+}
+
+/// How a dead letter comes into a queue.
+pub(super) struct Arrival<'q> {
+    pub(super) route: Vec<&'q str>,
+    /// The failures that it has by the delivery limits on its route. `None` if there is no limit.
+    pub(super) failures: Option<u64>,
+}
+
+#[derive(Default)]
+pub(super) struct Routes<'q> {
+    pub(super) losses: BTreeMap<Id<'q>, Loss<'q>>,
+    /// For each queue, the arrival with the most failures.
+    pub(super) arrivals: BTreeMap<Id<'q>, Arrival<'q>>,
+    /// The queues with a delivery limit whose dead letters could not be followed to their end.
+    pub(super) uncertain: BTreeSet<Id<'q>>,
+}
+
+/// A depth-first search from one queue.
+struct Search<'s, 'q> {
+    queues: &'q BTreeMap<Id<'q>, Disposal>,
+    router: &'q Router<'q>,
+    routes: &'s mut Routes<'q>,
+    origin: Id<'q>,
+    has_limit: bool,
+    path: Vec<&'q str>,
+    seen: BTreeSet<(&'q str, Key<'q>)>,
+}
+
+impl Disposal {
+    pub(super) fn new(rules: Series, queue: &Effective<'_>) -> Self {
+        let text = |key| queue.settings.get(key)?.value.as_str();
+        Self {
+            delivery_limit: rules.delivery_limit(queue.queue_type, &queue.settings),
+            has_ttl: queue.settings.contains_key("message-ttl"),
+            exchange: text("dead-letter-exchange").map(str::to_owned),
+            routing_key: text("dead-letter-routing-key").map(str::to_owned),
+            keeps_unrouted: text("dead-letter-strategy") == Some("at-least-once")
+                && text("overflow") == Some("reject-publish"),
+        }
+    }
+
+    /// The failures of a message that has exceeded the delivery limit.
+    fn failures(&self) -> Option<u64> {
+        self.delivery_limit.map(|limit| limit.saturating_add(1))
+    }
+}
+
+impl<'q> Routes<'q> {
+    pub(super) fn new(queues: &'q BTreeMap<Id<'q>, Disposal>, router: &'q Router<'q>) -> Self {
+        let mut routes = Self::default();
+        for (&origin, queue) in queues {
+            let mut search = Search {
+                queues,
+                router,
+                routes: &mut routes,
+                origin,
+                has_limit: queue.delivery_limit.is_some(),
+                path: vec![origin.1],
+                seen: BTreeSet::new(),
+            };
+            if queue.exchange.is_none() {
+                search.lose(|_| Loss::NoExchange);
+                continue;
+            }
+            for key in router.keys_in(origin) {
+                search.leave(queue, key, queue.failures());
+            }
+        }
+        routes
+    }
+}
+
+impl<'q> Search<'_, 'q> {
+    /// Dead-letters the message from `queue`, which is the last of the path.
+    fn leave(&mut self, queue: &'q Disposal, key: Key<'q>, failures: Option<u64>) {
+        let Some(exchange) = &queue.exchange else {
+            return;
+        };
+        let key = queue.routing_key.as_deref().map_or(key, Key::Exact);
+        let routed = self.router.route((self.origin.0, exchange), key);
+
+        // What a later queue loses at its own delivery limit is that queue's loss.
+        let is_own_loss = self.path.len() == 1 || queue.has_ttl;
+        if routed.is_uncertain {
+            self.doubt();
+        } else if routed.queues.is_empty() && is_own_loss && !queue.keeps_unrouted {
+            self.lose(|path| Loss::NoRoute(path.to_vec()));
+        }
+
+        for target in routed.queues {
+            let is_cycle = self.path.contains(&target);
+            self.path.push(target);
+            if !is_cycle {
+                self.enter(target, key, failures);
+            } else {
+                // Only a rejected message gets round, and its count depends on the application.
+                self.arrive(target, None);
+                if !queue.keeps_unrouted {
+                    self.lose(|path| Loss::Cycle(path.to_vec()));
+                }
+            }
+            self.path.pop();
+        }
+    }
+
+    fn enter(&mut self, name: &'q str, key: Key<'q>, failures: Option<u64>) {
+        let queue = self.queues.get(&(self.origin.0, name));
+        let Some(queue) = queue.filter(|_| self.path.len() <= LENGTH_MAX) else {
+            return self.doubt();
+        };
+        self.arrive(name, failures);
+
+        if !self.seen.insert((name, key)) {
+            return;
+        }
+        if queue.has_ttl {
+            self.leave(queue, key, failures);
+        } else if queue.delivery_limit.is_some() {
+            self.leave(queue, key, failures.max(queue.failures()));
+        }
+    }
+
+    fn arrive(&mut self, name: &'q str, failures: Option<u64>) {
+        let id = (self.origin.0, name);
+        let known = self.routes.arrivals.get(&id);
+        if known.is_none_or(|known| known.failures < failures) {
+            let route = self.path.clone();
+            self.routes.arrivals.insert(id, Arrival { route, failures });
+        }
+    }
+
+    fn lose(&mut self, loss: impl FnOnce(&[&'q str]) -> Loss<'q>) {
+        if self.has_limit {
+            let entry = self.routes.losses.entry(self.origin);
+            entry.or_insert_with(|| loss(&self.path));
+        }
+    }
+
+    fn doubt(&mut self) {
+        if self.has_limit {
+            self.routes.uncertain.insert(self.origin);
+        }
+    }
+}
