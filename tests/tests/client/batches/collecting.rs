@@ -93,15 +93,18 @@ async fn options_that_cannot_work_are_refused_before_a_queue_is_declared() {
 #[tokio::test(start_paused = true)]
 async fn the_handler_is_dropped_when_the_worker_returns() {
     let stage = Simulated::new(Classic).await;
-    let state = Arc::new(());
-    let owned = state.clone();
-    let handle = move |batch| {
-        let _ = &owned;
-        succeed(batch)
-    };
-    let run = stage.worker().run_batches(10, SECOND, handle, async {});
-    run.await.unwrap();
-    assert_eq!(Arc::strong_count(&state), 1);
+    let _other = consume(&stage.client, "work").await;
+    let refused = stage.worker().consume_options(Consume::exclusive);
+    for (worker, starts) in [(stage.worker(), true), (refused, false)] {
+        let state = Arc::new(());
+        let owned = state.clone();
+        let handle = move |batch| {
+            let _ = &owned;
+            succeed(batch)
+        };
+        let result = worker.run_batches(10, SECOND, handle, async {}).await;
+        assert_eq!((result.is_ok(), Arc::strong_count(&state)), (starts, 1));
+    }
 }
 
 #[tokio::test(start_paused = true)]

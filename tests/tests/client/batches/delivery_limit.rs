@@ -144,6 +144,14 @@ async fn only_bad_messages_reach_the_limit_and_full_batches_come_back() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn after_two_crashes_a_message_goes_alone() {
+    let (database, _) = play(Version::V4_3, Fault::Crash, USUAL).await;
+    let calls = database.calls.all().into_iter();
+    let shared = calls.filter(|call| call.len() > 1 && call.contains(&5));
+    assert_eq!(shared.count(), 2);
+}
+
 /// The guide says so.
 #[tokio::test(start_paused = true)]
 async fn without_the_guard_a_crash_takes_good_messages_with_it() {
