@@ -97,6 +97,8 @@ jobs:
       - run: scripts/demo
       - run: scripts/test
       - run: cargo test --locked -p amqp-misuse -- --nocapture
+      # The README also installs these programs, and the commands above do not build all of them.
+      - run: cargo check --locked -p amqp-conformance -p amqp-broker -p amqp-trace
 
   # The jobs above have fixed seeds, and gate a release. This one looks for faults that those seeds miss.
   new-seeds:
