@@ -28,6 +28,7 @@ use crate::check::Check;
 use crate::checks;
 use crate::context::PREFIX;
 use crate::control::Control;
+use crate::damage::Damages;
 use crate::escape;
 use crate::fuzz::Broker;
 use crate::input;
@@ -242,6 +243,7 @@ fn profile(
         report,
         edition,
         queue_limits,
+        ..
     } = read(result)?;
     if !queue_limits.is_empty() {
         eprintln!(
@@ -283,6 +285,9 @@ struct Stored<R> {
     /// What the broker's queues have shown of limits that the run did not ask for.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     queue_limits: Vec<String>,
+    /// What has happened to messages. No command needs it back.
+    #[serde(skip_serializing_if = "Damages::is_empty")]
+    damage: Damages,
 }
 
 impl Stored<Report> {
@@ -303,6 +308,7 @@ impl Stored<Report> {
             report,
             edition,
             queue_limits,
+            damage: Damages::new(),
         })
     }
 }
@@ -373,7 +379,12 @@ async fn check(
     let checks = checks.into_iter().map(sized).map(Rc::new).collect();
     let ran: Ran = run(arguments, &plan, &target, checks, broker, &options).await?;
     // A disk may be full: that costs the file, not the report.
-    let written = write_files(&arguments.common, &ran.report, &ran.queue_limits);
+    let written = write_files(
+        &arguments.common,
+        &ran.report,
+        &ran.queue_limits,
+        &ran.damages,
+    );
     say(
         out,
         &text::text(arguments, &plan, &target, &ran, left_out.len()),
@@ -436,6 +447,7 @@ struct Ran {
     report: Report,
     /// The capabilities of the extensions that it has and does not announce.
     unannounced: Vec<&'static str>,
+    damages: Damages,
     queue_limits: Vec<String>,
     /// What there is to say about an alarm that has stopped the run.
     alarm: Option<String>,
@@ -455,7 +467,7 @@ async fn run(
     let profile = plan.profile.as_ref();
     let run = async {
         let anchored = anchored(&checks, target, options).await;
-        let (found, unannounced) =
+        let (found, unannounced, damages) =
             runner::run_and_learn(checks, target, profile, options, |result| {
                 progress.add(result)
             })
@@ -477,6 +489,7 @@ async fn run(
         Ran {
             report,
             unannounced,
+            damages,
             queue_limits,
             alarm: alarm::explain(std::slice::from_ref(target), options.timeout_factor).await,
         }

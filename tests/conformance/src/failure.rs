@@ -116,14 +116,6 @@ impl Failure {
         }
     }
 
-    /// For a failure that looks like a lost message, if the check has seen that it is none.
-    pub(crate) fn harmless_if(self, is_harmless: bool, reason: &str) -> Self {
-        match is_harmless {
-            true => self.detail(format_args!("{NO_HARM}{reason}")),
-            false => self,
-        }
-    }
-
     /// Whether this is what a check sees of a broker that went down, or that does not answer anybody any more.
     pub(crate) fn may_be_the_end(&self) -> bool {
         const SIGNS: [&str; 6] = [SILENCE, END, TIMEOUT, NOT_READ, NO_CONNECTION, REFUSED];

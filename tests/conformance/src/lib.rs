@@ -22,6 +22,8 @@ mod compare;
 pub mod connection;
 pub mod context;
 pub mod control;
+#[doc(hidden)]
+pub mod damage;
 #[cfg(test)]
 mod digest;
 mod edition;

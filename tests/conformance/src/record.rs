@@ -14,6 +14,7 @@ use bytes::Bytes;
 
 use crate::alarm::Alarm;
 use crate::basics::Usage;
+use crate::damage::Damage;
 use crate::ending::{Ended, Ending};
 use crate::event::Event;
 use crate::extension::Trials;
@@ -38,6 +39,8 @@ pub(crate) struct Record {
     reached: Cell<bool>,
     /// A connection was given up at [`INPUT_MAX_MIB`].
     flooded: Cell<bool>,
+    /// The first damage to a message that the check has found.
+    pub(crate) damage: Cell<Option<Damage>>,
     /// The check has waited in vain for a message that every broker has to keep.
     pub(crate) lost_a_message: Cell<bool>,
     /// The check has asked for something that cannot be done over TLS.
@@ -97,6 +100,7 @@ impl Record {
             watches: RefCell::default(),
             reached: Cell::new(false),
             flooded: Cell::new(false),
+            damage: Cell::new(None),
             lost_a_message: Cell::new(false),
             needs_bare_tcp: Cell::new(false),
             limit: RefCell::default(),

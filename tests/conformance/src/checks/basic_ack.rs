@@ -286,7 +286,7 @@ fn rejects() -> Vec<Check> {
                 client.send(1, reject).await?;
                 client.consume(2, &queue, "next", true).await?;
                 let delivery = client.expect_delivery(2).await?;
-                ensure_eq("body", &&delivery.body[..], &&b"1"[..])
+                client.ensure_unchanged("body", &&delivery.body[..], &&b"1"[..])
             }),
         check("basic.deliver/says-that-it-comes-again")
             .should(
@@ -383,13 +383,13 @@ fn nacks() -> Vec<Check> {
                 client.send(1, nack(tags[1], true, true)).await?;
                 for expected in ["1", "2"] {
                     let (_, redelivered, body) = got(&mut client, &queue).await?;
-                    if let Err(failure) = ensure_eq("body", &body, &expected) {
+                    if let Err(failure) = client.ensure_unchanged("body", &body, &expected) {
                         let is_swapped = body == "2" && holds(&mut client, &queue, 1).await;
-                        return Err(failure.harmless_if(is_swapped, OTHER_ORDER));
+                        return Err(client.harmless_if(is_swapped, OTHER_ORDER, failure));
                     }
                     ensure_eq("redelivered", &redelivered, &true)?;
                 }
-                ensure_eq("messages left", &client.drain(1, &queue, 0).await?.len(), &0)
+                client.expect_empty("messages left", 1, &queue).await
             }),
         check("basic.nack/zero-with-multiple-is-all")
             .rabbitmq(NACKS, "a nack of tag 0 with multiple is about all messages outstanding")
@@ -438,8 +438,8 @@ fn left() -> Vec<Check> {
                 let second = client.expect_kept_delivery(2).await?;
                 let is_swapped = first.body == "2" && second.body == "1";
                 for (delivery, expected) in [(first, "1"), (second, "2")] {
-                    ensure_eq("body", &&delivery.body[..], &expected.as_bytes())
-                        .map_err(|failure| failure.harmless_if(is_swapped, OTHER_ORDER))?;
+                    client.ensure_unchanged("body", &&delivery.body[..], &expected.as_bytes())
+                        .map_err(|failure| client.harmless_if(is_swapped, OTHER_ORDER, failure))?;
                     ensure_eq("redelivered", &delivery.method.redelivered, &true)?;
                 }
                 Ok(())
@@ -490,13 +490,13 @@ async fn recovered(
         if bodies.len() >= expected.len() && event.typed::<basic::Deliver>().is_none() {
             verify::method::<basic::RecoverOk>(&event, 1)?;
         }
-        let deliver: basic::Deliver = verify::method(&event, 1)?;
+        let deliver: basic::Deliver = client.verify(&event, 1)?;
         let delivery = client.content_of(1, deliver).await?;
         ensure_eq("redelivered", &delivery.method.redelivered, &true)?;
         bodies.push(String::from_utf8_lossy(&delivery.body).into_owned());
     }
     bodies.sort();
-    ensure_eq("bodies", &bodies, &expected)
+    client.ensure_bodies("bodies", &bodies, expected)
 }
 
 fn recover() -> Vec<Check> {

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use amqp_codec::basic::Properties;
-use amqp_codec::{MethodFields, ReplyCode, ShortStr, basic, queue, short, table};
+use amqp_codec::{MethodFields, MethodId, ReplyCode, ShortStr, basic, queue, short, table};
 
 use super::steps::{comes_back, delivered, filled, shared};
 use crate::check::Source::{Spec, Text};
+use crate::event::Event;
 use crate::harm::Harm;
 use crate::{
     Check, Connection, Failure, check, edition, ensure, ensure_eq, extension, shorthand, verify,
@@ -321,6 +322,18 @@ fn refusals() -> Vec<Check> {
     ]
 }
 
+/// Two messages are under way. The consumers of the channels 2 and 3 must get one each.
+async fn expect_one_each(client: &mut Connection) -> Result<(), Failure> {
+    let event = client.answer_on(2, MethodId::BASIC_DELIVER).await;
+    // The other consumer may have both. If it has not, the wait reports a missing message.
+    if matches!(event, Event::Elsewhere(_)) && client.expect_delivery(3).await.is_ok() {
+        let _ = client.expect_delivery(3).await;
+    }
+    let deliver: basic::Deliver = client.verify(&event, 2)?;
+    client.content_of(2, deliver).await?;
+    client.expect_delivery(3).await.map(drop)
+}
+
 fn sharing() -> Vec<Check> {
     vec![
         check("basic.consume/consumers-take-turns")
@@ -342,9 +355,7 @@ fn sharing() -> Vec<Check> {
                     for _ in 0..2 {
                         client.publish(1, "", &queue, "body").await?;
                     }
-                    for channel in [2, 3] {
-                        client.expect_delivery(channel).await?;
-                    }
+                    expect_one_each(&mut client).await?;
                     // Both have room again before the next messages come. Whose ack is first would matter otherwise.
                     for channel in [2, 3] {
                         client.ack(channel, 0, true).await?;
@@ -417,7 +428,7 @@ fn cancel() -> Vec<Check> {
                 client.consume(1, &queue, "gone", false).await?;
                 let tag = client.expect_delivery(1).await?.method.delivery_tag;
                 cancel_consumer(&mut client, 1, "gone").await?;
-                ensure_eq("messages before", &client.drain(2, &queue, 0).await?.len(), &0)?;
+                client.expect_empty("messages before", 2, &queue).await?;
                 client.ack(1, tag, false).await?;
                 comes_back(&mut client, &queue, &[]).await
             }),

@@ -4,6 +4,7 @@ use amqp_codec::basic::Properties;
 use amqp_codec::{ReplyCode, queue, table};
 
 use crate::check::Source::Spec;
+use crate::damage::Damage;
 use crate::harm::Harm;
 use crate::{Check, check, ensure, ensure_eq, shorthand, verify};
 
@@ -63,8 +64,8 @@ pub(super) fn checks() -> Vec<Check> {
                 let body = vec![b'x'; 200_000];
                 client.send_content(1, publish, &properties, &body).await?;
                 let got = client.expect_get(1, &queue).await?;
-                verify::kept(&properties, &got.properties)?;
-                ensure_eq("body is the same", &(got.body == body), &true)
+                client.or_damage(Damage::Changed, verify::kept(&properties, &got.properties))?;
+                client.ensure_unchanged("body is the same", &(got.body == body), &true)
             }),
         check("basic.get/counts-what-is-left")
             .must(
@@ -129,7 +130,8 @@ pub(super) fn checks() -> Vec<Check> {
                 let get = shorthand::get(queue.clone());
                 client.expect_get_with(1, get).await?;
                 let got = client.get(2, &queue).await?;
-                ensure(got.is_none(), "basic.get-empty", "basic.get-ok")
+                let outcome = ensure(got.is_none(), "basic.get-empty", "basic.get-ok");
+                client.or_damage(Damage::Extra, outcome)
             }),
         check("basic.get/does-not-make-a-consumer")
             .must(

@@ -50,10 +50,10 @@ pub(super) fn checks() -> Vec<Check> {
                 let returned = client.expect_return(1).await?;
                 let method = &returned.method;
                 ensure_eq("reply code", &method.reply_code, &ReplyCode::NO_ROUTE)?;
-                ensure_eq("exchange is the same", &(method.exchange == exchange), &true)?;
-                ensure_eq("key is the same", &(method.routing_key == key), &true)?;
-                ensure_eq("properties", &returned.properties, &properties)?;
-                ensure_eq("body", &&returned.body[..], &&b"body"[..])?;
+                client.ensure_unchanged("exchange is the same", &(method.exchange == exchange), &true)?;
+                client.ensure_unchanged("key is the same", &(method.routing_key == key), &true)?;
+                client.ensure_unchanged("properties", &returned.properties, &properties)?;
+                client.ensure_unchanged("body", &&returned.body[..], &&b"body"[..])?;
                 client.expect_acks(1, 1).await
             }),
         check("basic.publish/confirmed-when-routed")
@@ -130,7 +130,7 @@ pub(super) fn checks() -> Vec<Check> {
                     .send_content(1, mandatory("", &queue)?, &Properties::EMPTY, b"body")
                     .await?;
                 client.barrier(1).await?;
-                ensure_eq("bodies", &client.drain(1, &queue, 1).await?, &["body"])
+                client.expect_bodies(1, &queue, &["body"]).await
             }),
         check("basic.publish/mandatory-in-part-is-not-returned")
             .rabbitmq(

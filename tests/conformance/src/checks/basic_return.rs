@@ -201,13 +201,13 @@ fn order() -> Vec<Check> {
                     } else if let Some(ack) = event.typed::<basic::Ack>() {
                         acked = acked.max(ack.delivery_tag);
                         if acked > returned {
-                            return Err(Failure::unexpected("basic.return before its basic.ack", &event));
+                            return Err(client.unexpected("basic.return before its basic.ack", &event));
                         }
                     } else {
-                        return Err(Failure::unexpected("basic.ack or basic.return", &event));
+                        return Err(client.unexpected("basic.ack or basic.return", &event));
                     }
                 }
-                ensure_eq("messages returned", &returned, &10)
+                client.ensure_messages("messages returned", returned, 10)
             }),
     ]
 }
@@ -240,7 +240,7 @@ fn exceptions() -> Vec<Check> {
                 let publish = mandatory(&main, &short!("unbound"));
                 client.send_content(1, publish, &Properties::EMPTY, b"body").await?;
                 client.barrier(1).await?;
-                ensure_eq("bodies", &client.drain(1, &queue, 1).await?, &["body"])
+                client.expect_bodies(1, &queue, &["body"]).await
             }),
         check("basic.return/channel-goes-on")
             .should(

@@ -98,7 +98,7 @@ fn races() -> Vec<Check> {
                 client.publish(1, "", &queue, "body").await?;
                 client.send(1, tx::Commit::default()).await?;
                 client.close_channel(1).await?;
-                ensure_eq("bodies", &client.drain(2, &queue, 1).await?, &["body"])
+                client.expect_bodies(2, &queue, &["body"]).await
             }),
     ]
 }

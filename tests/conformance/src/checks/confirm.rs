@@ -5,6 +5,7 @@ use amqp_codec::{ReplyCode, ShortStr, channel, confirm, content, frame, queue, t
 
 use super::steps::{dead_end, holds};
 use crate::connection::Confirm;
+use crate::damage::Damage;
 use crate::harm::Harm;
 use crate::{
     Check, Connection, Context, Failure, check, edition, ensure, ensure_eq, extension, shorthand,
@@ -245,11 +246,12 @@ async fn settled_once(client: &mut Connection, last: u64) -> Result<(), Failure>
         if ack.multiple && ack.delivery_tag >= last {
             break;
         }
-        ensure(
+        let outcome = ensure(
             ack.multiple || client.open_publishes(1) < open,
             format_args!("a confirm of one of {open} open publishes"),
             "a publish confirmed twice, or never made",
-        )?;
+        );
+        client.or_damage(Damage::FalselyAnswered, outcome)?;
     }
     Ok(())
 }
@@ -325,7 +327,7 @@ fn settling() -> Vec<Check> {
                 client.publish(1, &exchange, "", "copy").await?;
                 client.expect_acks(1, 1).await?;
                 for queue in &queues {
-                    ensure_eq("bodies", &client.drain(1, queue, 1).await?, &["copy"])?;
+                    client.expect_bodies(1, queue, &["copy"]).await?;
                 }
                 client.barrier(1).await
             }),
@@ -352,13 +354,14 @@ fn settling() -> Vec<Check> {
                 let Err(failure) = ensure_eq("confirms of 2 to 5", &confirms, &expected) else {
                     return Ok(());
                 };
+                client.report_damage(Damage::FalselyAnswered);
                 // A queue may ignore its limit, or go a little over it.
                 let acked = |publish: usize| usize::from(confirms[publish - 2] == Confirm::Ack);
                 let in_full = 1 + acked(2) + acked(4);
                 let in_other = acked(3) + acked(5);
                 let is_true = holds(&mut client, &full, in_full).await
                     && holds(&mut client, &other, in_other).await;
-                Err(failure.harmless_if(is_true, "each queue has the messages that were acked"))
+                Err(client.harmless_if(is_true, "each queue has the messages that were acked", failure))
             }),
         check("confirm/queue-deleted-meanwhile")
             .rabbitmq(CONFIRMS, "every publish is confirmed, also when its queue is deleted")

@@ -172,7 +172,7 @@ pub(super) fn checks() -> Vec<Check> {
                 // Its answer comes once the channels have come to an end.
                 client.close().await?;
                 let count = observer.message_count(1, &queue).await?;
-                ensure_eq("message count", &count, &0)
+                observer.ensure_messages("message count", count, 0)
             }),
         check("content/in-frames-of-one-octet")
             .must(
@@ -244,7 +244,7 @@ pub(super) fn checks() -> Vec<Check> {
                 }
                 for (number, body) in [(1, b"abcdef"), (2, b"ABCDEF")] {
                     let got = client.expect_get(number, &queues[usize::from(number) - 1]).await?;
-                    ensure_eq("body", &&got.body[..], &&body[..])?;
+                    client.ensure_unchanged("body", &&got.body[..], &&body[..])?;
                 }
                 Ok(())
             }),

@@ -271,9 +271,9 @@ fn declare() -> Vec<Check> {
                 client.publish(1, &main, "key", "first").await?;
                 client.publish(1, &main, "other", "second").await?;
                 let bodies = client.drain(1, &routed, 1).await?;
-                ensure_eq("routed", &bodies, &["first"])?;
+                client.ensure_bodies("routed", &bodies, &["first"])?;
                 let bodies = client.drain(1, &unrouted, 1).await?;
-                ensure_eq("unrouted", &bodies, &["second"])
+                client.ensure_bodies("unrouted", &bodies, &["second"])
             }),
         check("exchange.declare/alternate-exchange-of-wrong-type-refused")
             .rabbitmq("Alternate Exchanges", "an alternate exchange is named by a string; anything else is a 406")
@@ -632,7 +632,7 @@ fn bind() -> Vec<Check> {
                 client.publish(1, &one, "", "first").await?;
                 client.publish(1, &two, "", "second").await?;
                 let bodies = client.drain(1, &queue, 2).await?;
-                ensure_eq("bodies", &bodies, &["first", "second"])
+                client.ensure_bodies("bodies", &bodies, &["first", "second"])
             }),
         check("exchange.bind/twice-is-once")
             .rabbitmq(BINDINGS, "the same binding twice is one")
@@ -663,7 +663,7 @@ fn bind() -> Vec<Check> {
                 client.call::<exchange::UnbindOk>(1, unbind).await?;
                 client.publish(1, &source, "key", "unbound").await?;
                 let bodies = client.drain(1, &queue, 1).await?;
-                ensure_eq("bodies", &bodies, &["bound"])
+                client.ensure_bodies("bodies", &bodies, &["bound"])
             }),
         check("exchange.bind/missing-source-refused")
             .rabbitmq(BINDINGS, "binding to an exchange that does not exist is a 404")

@@ -179,8 +179,8 @@ async fn body_comes_back(cx: &Context, len: impl Fn(usize) -> usize) -> Result<(
         }
         got => got?,
     };
-    ensure_eq("octets", &got.body.len(), &len)?;
-    ensure_eq("body is the same", &(got.body == body), &true)
+    client.ensure_unchanged("octets", &got.body.len(), &len)?;
+    client.ensure_unchanged("body is the same", &(got.body == body), &true)
 }
 
 async fn properties_come_back(

@@ -54,8 +54,10 @@
 //!   `client.uses(extension::NACK)?`, and a message that no queue takes goes to `steps::dead_end`.
 //! - **A new check** of this crate says what is at stake, `.harm(Harm::Messages)`, and names a new
 //!   edition, `.since(N)`, so that it fails no run with an older profile. Raise `LATEST` in
-//!   `edition.rs` for it. A script has the keys `harm` and `since`. A report says that messages
-//!   are at risk only if `report/evidence.rs` knows what was found, so list a new finding there.
+//!   `edition.rs` for it. A script has the keys `harm` and `since`.
+//! - **A report says that messages are at risk** only if a step has stated the damage. The steps
+//!   that wait for a message do that, and so do the comparisons of `connection/damage.rs`, such as
+//!   `expect_bodies`. A plain `ensure_eq` does not.
 //! - **A change** that may give the same broker another result needs a new edition too. Describe it
 //!   in `edition.rs`, and name it in each check that it affects: `.changed(&[edition::NAME])`.
 //! - **A message that every broker has to keep** is awaited with `expect_kept_delivery`,
@@ -67,6 +69,7 @@
 //!   more is `.heavy()`, and takes its numbers from `cx.size()`. A script has the key `heavy`.
 //! - Every check needs a wrong broker that it catches: one line in the file of its group under `tests/wrong_brokers`, run
 //!   by `cargo test -p amqp-conformance --test wrong_brokers NAME`. A check that a real RabbitMQ does not pass has one.
+//!   `failures.toml` there says what the check then finds.
 //!   One that no RabbitMQ passes needs a mended broker that it passes: a line in `tests/wrong_brokers/mended.rs`.
 //! - What depends on the type of a queue is a script under `queue_types`; `script.rs` there lists the steps.
 //! - The lists of groups here and there, and the entries of a profile, are in alphabetical order.

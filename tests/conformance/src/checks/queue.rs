@@ -4,6 +4,7 @@ use amqp_codec::{MethodFields, ReplyCode, ShortStr, basic, exchange, queue, shor
 
 use super::steps::{ANY_REFUSAL, OTHER_ORDER, all_come, lacks_rights, unless_none_is_transient};
 use crate::check::Source::{Spec, Text};
+use crate::damage::Damage;
 use crate::harm::Harm;
 use crate::verify::Codes;
 use crate::{Check, Connection, Failure, check, edition, ensure, ensure_eq, shorthand};
@@ -45,6 +46,19 @@ async fn is_gone(
     name: &ShortStr<'static>,
 ) -> Result<(), Failure> {
     refused(client, channel, passive(name), ReplyCode::NOT_FOUND).await
+}
+
+/// The queue must still have the message "kept". If the queue is gone, so is the message.
+async fn has_kept_its_message(
+    client: &mut Connection,
+    channel: u16,
+    name: &ShortStr<'static>,
+) -> Result<(), Failure> {
+    let outcome = client.expect_bodies(channel, name, &["kept"]).await;
+    outcome.inspect_err(|failure| {
+        let is_gone = failure.found == "channel.close 404";
+        client.report_damage(is_gone.then_some(Damage::Missing));
+    })
 }
 
 /// The request must cost the channel, with this code.
@@ -371,7 +385,8 @@ fn declare() -> Vec<Check> {
                     if delivery.body != body.as_bytes() {
                         let failure = Failure::new("the messages in their order", "another message");
                         let is_complete = all_come(&mut client, &delivery.body, &sent[number..]).await;
-                        return Err(failure.harmless_if(is_complete, OTHER_ORDER));
+                        client.report_damage(Damage::Changed);
+                        return Err(client.harmless_if(is_complete, OTHER_ORDER, failure));
                     }
                 }
                 Ok(())
@@ -397,7 +412,7 @@ fn lifetime() -> Vec<Check> {
                 client.until_ready(1, &name, 1).await?;
                 client.close().await?;
                 let mut client = cx.open_channel().await?;
-                ensure_eq("bodies", &client.drain(1, &name, 1).await?, &["kept"])
+                has_kept_its_message(&mut client, 1, &name).await
             }),
         check("queue.declare/auto-delete-goes-with-last-consumer")
             .must(
@@ -649,7 +664,7 @@ fn bind() -> Vec<Check> {
                 let unbind = shorthand::unbind(&queue, &exchange, short!("key"));
                 client.call::<queue::UnbindOk>(1, unbind).await?;
                 client.publish(1, &exchange, "key", "unbound").await?;
-                ensure_eq("bodies", &client.drain(1, &queue, 1).await?, &["bound"])
+                client.expect_bodies(1, &queue, &["bound"]).await
             }),
         check("queue.bind/no-wait-unanswered")
             .must(
@@ -863,8 +878,12 @@ fn delete() -> Vec<Check> {
                 client.publish(1, "", &queue, "kept").await?;
                 client.until_ready(1, &queue, 1).await?;
                 let delete = queue::Delete { queue: queue.clone(), if_empty: true, ..Default::default() };
-                refused(&mut client, 1, delete, ReplyCode::PRECONDITION_FAILED).await?;
-                ensure_eq("bodies", &client.drain(2, &queue, 1).await?, &["kept"])
+                if let Err(failure) = refused(&mut client, 1, delete, ReplyCode::PRECONDITION_FAILED).await {
+                    let is_deleted = failure.found == "queue.delete-ok";
+                    client.report_damage(is_deleted.then_some(Damage::Missing));
+                    return Err(failure);
+                }
+                has_kept_its_message(&mut client, 2, &queue).await
             }),
         check("queue.delete/if-unused-and-if-empty-when-both-hold")
             .must(

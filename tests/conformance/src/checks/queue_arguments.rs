@@ -234,8 +234,8 @@ fn dead_letters() -> Vec<Check> {
                 let delivery_tag = got.method.delivery_tag;
                 dying.client.send(1, basic::Reject { delivery_tag, ..Default::default() }).await?;
                 let letter = dead_letter(&mut dying).await?;
-                ensure_eq("body", &&letter.body[..], &&b"rejected"[..])?;
-                ensure_eq("message id", &letter.properties.message_id, &Some(short!("m-1")))?;
+                dying.client.ensure_unchanged("body", &&letter.body[..], &&b"rejected"[..])?;
+                dying.client.ensure_unchanged("message id", &letter.properties.message_id, &Some(short!("m-1")))?;
                 let death = first_death(&letter)?;
                 ensure_eq("reason", &death.get_str("reason"), &Some("rejected"))?;
                 ensure_eq("count", &death.get_i64("count"), &Some(1))?;
@@ -261,13 +261,13 @@ fn dead_letters() -> Vec<Check> {
                 let letter = match dead_letter(&mut dying).await {
                     Err(failure) if failure.found == SILENCE => {
                         let ignores_limit = holds(&mut dying.client, &queue, 2).await;
-                        return Err(failure.harmless_if(ignores_limit, "the queue ignores its limit"));
+                        return Err(dying.client.harmless_if(ignores_limit, "the queue ignores its limit", failure));
                     }
                     letter => letter?,
                 };
-                ensure_eq("body", &&letter.body[..], &&b"first"[..])?;
+                dying.client.ensure_unchanged("body", &&letter.body[..], &&b"first"[..])?;
                 ensure_eq("reason", &first_death(&letter)?.get_str("reason"), &Some("maxlen"))?;
-                ensure_eq("bodies", &dying.client.drain(1, &queue, 1).await?, &["second"])
+                dying.client.expect_bodies(1, &queue, &["second"]).await
             }),
         check("queue.arguments/dead-letter-keeps-its-key")
             .rabbitmq(DEAD, "without x-dead-letter-routing-key a dead letter keeps the routing keys it had")

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::steps::TOO_BUSY;
 use crate::check::Source::Spec;
 use crate::connection::{ASKS, Confirm};
+use crate::damage::Damage;
 use crate::event::Event;
 use crate::harm::Harm;
 use crate::{Check, Connection, Context, Failure, check, extension, shorthand};
@@ -332,7 +333,7 @@ impl Round {
         let get = shorthand::get(self.queue.clone());
         for _ in 0..BURST {
             let got = getter.expect_get_with(1, get.clone()).await?;
-            self.stock.hand_out(&got.body)?;
+            getter.or_damage(Damage::Extra, self.stock.hand_out(&got.body))?;
         }
         Ok(())
     }
@@ -402,8 +403,10 @@ impl Round {
 
                 let is_nacked = confirms.values().any(|confirm| *confirm == Confirm::Nack);
                 let has_raced = began != Phase::Gone && self.phase.get() != Phase::Alive;
-                self.stock
-                    .forbid(is_nacked && !has_raced, "a nack before or after the end")
+                let outcome = self
+                    .stock
+                    .forbid(is_nacked && !has_raced, "a nack before or after the end");
+                worker.or_damage(Damage::FalselyAnswered, outcome)
             }
             Work::Commit => {
                 let body = self.stock.next_body();
@@ -452,12 +455,12 @@ impl Round {
     async fn expect_answer(&self, client: &mut Connection, answers: &[MethodId]) -> Outcome {
         loop {
             let event = client.next_on(1).await;
-            self.stock.read(&event)?;
+            client.or_damage(Damage::Extra, self.stock.read(&event))?;
             match event.method() {
                 Some(method) if answers.contains(&method.id()) => return Ok(()),
                 Some(Method::BasicDeliver(_) | Method::BasicCancel(_)) => {}
                 None if matches!(event, Event::Frame(_)) => {}
-                _ => return Err(Failure::unexpected(answers[0], &event)),
+                _ => return Err(client.unexpected(answers[0], &event)),
             }
         }
     }

@@ -4,6 +4,7 @@ use amqp_codec::basic::{self, Properties};
 use amqp_codec::{ShortStr, Table, Value, exchange, queue, table};
 
 use crate::check::Source::{Spec, Text};
+use crate::damage::Damage;
 use crate::event::SILENCE;
 use crate::harm::Harm;
 use crate::{Check, Connection, Context, Failure, check, edition, ensure_eq, shorthand};
@@ -57,7 +58,7 @@ async fn keys_reach(
     keys.sort();
     let mut matching = matching.to_vec();
     matching.sort_unstable();
-    ensure_eq("keys that arrived", &keys, &matching)
+    client.ensure_bodies("keys that arrived", &keys, &matching)
 }
 
 fn default() -> Vec<Check> {
@@ -78,8 +79,8 @@ fn default() -> Vec<Check> {
                 client.declare_queue(1, &two).await?;
                 client.publish(1, "", &one, "for one").await?;
                 client.publish(1, "", &two, "for two").await?;
-                ensure_eq("bodies", &client.drain(1, &one, 1).await?, &["for one"])?;
-                ensure_eq("bodies", &client.drain(1, &two, 1).await?, &["for two"])
+                client.expect_bodies(1, &one, &["for one"]).await?;
+                client.expect_bodies(1, &two, &["for two"]).await
             }),
         check("routing.default/missing-queue-is-unroutable")
             .should(
@@ -158,7 +159,8 @@ fn direct() -> Vec<Check> {
                 for (queue, messages) in [(&one, 1), (&two, 1), (&three, 0)] {
                     copies.push(client.drain(1, queue, messages).await?.len());
                 }
-                ensure_eq("copies", &copies, &[1, 1, 0])
+                let damage = copies.iter().zip(&[1, 1, 0]).find_map(|(got, wanted)| Damage::of_count(got, wanted));
+                client.or_damage(damage, ensure_eq("copies", &copies, &[1, 1, 0]))
             }),
         check("routing/one-copy-for-two-bindings")
             .must(
@@ -249,7 +251,7 @@ fn fanout() -> Vec<Check> {
                 for queue in &queues {
                     copies += client.drain(1, queue, 1).await?.len();
                 }
-                ensure_eq("copies", &copies, &10)
+                client.ensure_messages("copies", copies, 10)
             }),
     ]
 }

@@ -11,7 +11,7 @@ use crate::event::END;
 use crate::failure::FailureKind;
 use crate::verdict::IN_PART;
 use crate::verify::Codes;
-use crate::{Connection, Context, Failure, ensure_eq, shorthand};
+use crate::{Connection, Context, Failure, shorthand};
 
 /// A server may take its time to end a connection: to hold up who guesses passwords, or because it reads no more of one
 /// that is broken.
@@ -129,7 +129,7 @@ pub(super) async fn comes_back(
     client.publish(2, "", queue, "last").await?;
     let get = shorthand::get(queue.clone());
     let got = client.expect_get_with(1, get).await?;
-    ensure_eq("body", &&got.body[..], &&b"last"[..])?;
+    client.ensure_unchanged("body", &&got.body[..], &&b"last"[..])?;
     client.close_channel(1).await?;
     client.consume(2, queue, "what comes back", true).await?;
     let mut bodies = Vec::new();
@@ -141,7 +141,7 @@ pub(super) async fn comes_back(
     bodies.sort();
     let mut expected = [expected, &["last"]].concat();
     expected.sort_unstable();
-    ensure_eq("bodies that come back", &bodies, &expected)
+    client.ensure_bodies("bodies that come back", &bodies, &expected)
 }
 
 /// The bodies that are delivered on a channel before the queue has answered a question there: the broker had nothing more
@@ -159,7 +159,7 @@ pub(super) async fn delivered(
         let Some(deliver) = event.typed::<basic::Deliver>() else {
             return match event.typed::<queue::DeclareOk>() {
                 Some(_) => Ok(bodies),
-                None => Err(Failure::unexpected("queue.declare-ok", &event)),
+                None => Err(client.unexpected("queue.declare-ok", &event)),
             };
         };
         let delivery = client.content_of(channel, deliver).await?;

@@ -115,9 +115,9 @@ fn publishes() -> Vec<Check> {
                     client.publish(1, "", &queue, body).await?;
                 }
                 client.barrier(1).await?;
-                ensure_eq("messages before", &client.drain(2, &queue, 0).await?.len(), &0)?;
+                client.expect_empty("messages before", 2, &queue).await?;
                 client.tx_commit(1).await?;
-                ensure_eq("bodies", &client.drain(2, &queue, 3).await?, &["1", "2", "3"])
+                client.expect_bodies(2, &queue, &["1", "2", "3"]).await
             }),
         check("tx.rollback/publishes-vanish")
             .must(Spec("tx.rollback"), "messages published in a transaction that is rolled back never were")
@@ -130,7 +130,7 @@ fn publishes() -> Vec<Check> {
                 client.tx_rollback(1).await?;
                 client.publish(1, "", &queue, "committed").await?;
                 client.tx_commit(1).await?;
-                ensure_eq("bodies", &client.drain(2, &queue, 1).await?, &["committed"])
+                client.expect_bodies(2, &queue, &["committed"]).await
             }),
         check("tx.commit/next-transaction-begins-at-once")
             .must(Spec("tx.commit"), "after a commit or a rollback a new transaction begins")
@@ -143,7 +143,7 @@ fn publishes() -> Vec<Check> {
                 client.tx_commit(1).await?;
                 client.publish(1, "", &queue, "left").await?;
                 client.close_channel(1).await?;
-                ensure_eq("bodies", &client.drain(2, &queue, 1).await?, &["committed"])
+                client.expect_bodies(2, &queue, &["committed"]).await
             }),
         check("tx.commit/returns-come-before-commit-ok")
             .rabbitmq(
@@ -222,7 +222,7 @@ fn acknowledgements() -> Vec<Check> {
                 let tag = got(&mut client, &queue).await?;
                 client.ack(1, tag, false).await?;
                 client.tx_rollback(1).await?;
-                ensure_eq("messages before", &client.drain(2, &queue, 0).await?.len(), &0)?;
+                client.expect_empty("messages before", 2, &queue).await?;
                 comes_back(&mut client, &queue, &["message"]).await
             }),
         check("tx.commit/ack-again-after-rollback")
@@ -253,7 +253,7 @@ fn ends() -> Vec<Check> {
                 let (mut client, queue) = transactional(cx).await?;
                 client.publish(1, "", &queue, "left").await?;
                 client.close_channel(1).await?;
-                ensure_eq("messages left", &client.drain(2, &queue, 0).await?.len(), &0)
+                client.expect_empty("messages left", 2, &queue).await
             }),
         check("tx/connection-end-discards")
             .must(Spec("tx.select"), "what was not committed when the connection ends never was")
@@ -270,7 +270,7 @@ fn ends() -> Vec<Check> {
                 other.barrier(1).await?;
                 other.abandon();
                 client.until_gone(1, &own).await?;
-                ensure_eq("messages left", &client.drain(2, &queue, 0).await?.len(), &0)
+                client.expect_empty("messages left", 2, &queue).await
             }),
     ]
 }

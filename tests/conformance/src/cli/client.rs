@@ -14,7 +14,8 @@ use super::progress::Progress;
 use super::{Complaint, say, status, text};
 use crate::check::Check;
 use crate::client::{self, Run};
-use crate::report::{self, ADAPTER, CheckResult, Report};
+use crate::damage::Damages;
+use crate::report::{self, ADAPTER, CheckResult, Evidence, Report};
 use crate::verdict::Verdict;
 
 #[derive(Debug, Args)]
@@ -58,7 +59,7 @@ pub(super) async fn check(
         error = interrupt(&interrupted, &[]) => return Err(error),
     };
     // A disk may be full: that costs the file, not the report.
-    let written = write_files(common, &report, &[]);
+    let written = write_files(common, &report, &[], &Damages::new());
     say(out, &page(arguments, &report))?;
     written.map(|()| status(&report))
 }
@@ -121,7 +122,11 @@ fn page(arguments: &ClientArguments, report: &Report) -> String {
         );
         text::command_line(&["client"], common, words)
     };
-    let overview = report::text::overview(None, text::shown(common, report), repeat);
+    // The checks of clients state no damage.
+    let damages = Damages::new();
+    let evidence = Evidence::Stated(&damages);
+    let shown = text::shown(common, report, evidence);
+    let overview = report::text::overview(None, shown, evidence, repeat);
     let unsupported = report.results.iter().filter(|it| it.is_unsupported());
     let reasons = report::count_by_found(unsupported)
         .into_iter()
@@ -138,8 +143,8 @@ fn page(arguments: &ClientArguments, report: &Report) -> String {
     text::page(
         common,
         report,
-        &report.broker,
-        &overview,
+        evidence,
+        text::first_screen(&report.broker, &overview),
         repeat,
         &notes,
         &[],

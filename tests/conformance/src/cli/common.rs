@@ -11,6 +11,7 @@ use super::files::ResultFiles;
 use super::{Complaint, Stored, write};
 use crate::check::{Check, Level};
 use crate::context::PREFIX;
+use crate::damage::Damages;
 use crate::edition;
 use crate::policy;
 use crate::profile::Profile;
@@ -120,11 +121,13 @@ pub(super) fn write_files(
     arguments: &Common,
     report: &Report,
     queue_limits: &[String],
+    damages: &Damages,
 ) -> Result<(), Complaint> {
     let stored = Stored {
         report,
         edition: Some(edition::LATEST),
         queue_limits: queue_limits.to_vec(),
+        damage: damages.clone(),
     };
     let junit = || report::junit_with_notice(report, &policy::notice(queue_limits));
     let results: Result<(), Complaint> = arguments.files.write(&stored, junit);

@@ -7,7 +7,7 @@ use crate::edition;
 use crate::escape;
 use crate::extension::SWITCHED_OFF;
 use crate::incident::Incident;
-use crate::report::{self, CheckResult, NEWER, Report, text};
+use crate::report::{self, CheckResult, Evidence, NEWER, Report, text};
 use crate::target::Target;
 use crate::verdict::Verdict;
 
@@ -21,6 +21,7 @@ pub(super) fn text(
     let Ran {
         report,
         unannounced,
+        damages,
         queue_limits,
         ..
     } = ran;
@@ -39,7 +40,13 @@ pub(super) fn text(
             ]
         });
     let common = &arguments.common;
-    let mut overview = text::overview(unexplained, shown(common, report), repeat);
+    let evidence = Evidence::Stated(damages);
+    let mut overview = text::overview(
+        unexplained,
+        shown(common, report, evidence),
+        evidence,
+        repeat,
+    );
     if !overview.is_empty() && !target.has_default_password() {
         overview.push_str(&format!(
             "These commands take the password from the variable {PASSWORD}.\n"
@@ -58,25 +65,34 @@ pub(super) fn text(
         advice::lines(report, queue_limits, common.timeout_factor, |option| {
             repeat_all(arguments, target, option)
         });
-    page(common, report, &title, &overview, repeat, &notes, &advice)
+    let screen = first_screen(&title, &overview);
+    page(common, report, evidence, screen, repeat, &notes, &advice)
 }
 
 /// The results that the report shows one by one.
 pub(super) fn shown<'a>(
     common: &Common,
     report: &'a Report,
+    evidence: Evidence<'_>,
 ) -> impl Iterator<Item = &'a CheckResult> {
-    report.results.iter().filter(|it| is_shown(common, it))
+    report
+        .results
+        .iter()
+        .filter(move |it| is_shown(common, it, evidence))
 }
 
-fn is_shown(common: &Common, result: &CheckResult) -> bool {
+fn is_shown(common: &Common, result: &CheckResult, evidence: Evidence<'_>) -> bool {
     match result.verdict {
         Verdict::Passed => false,
         Verdict::Unimplemented if result.found.as_deref() == Some(SWITCHED_OFF) => true,
         // Only an adapter's mistake has an expectation.
         Verdict::NotRun => result.needs().is_some() || result.expected.is_some(),
-        _ => common.verbose || result.fails(common.strict) || result.is_alarming(),
+        _ => common.verbose || result.fails(common.strict) || result.is_alarming(evidence),
     }
+}
+
+pub(super) fn first_screen(title: &str, overview: &str) -> String {
+    format!("{}\n{overview}", text::cut(title, 120))
 }
 
 /// The whole report, from its first screen to its last notes. `advice` is not wrapped, because it
@@ -84,19 +100,22 @@ fn is_shown(common: &Common, result: &CheckResult) -> bool {
 pub(super) fn page(
     common: &Common,
     report: &Report,
-    title: &str,
-    overview: &str,
+    evidence: Evidence<'_>,
+    first_screen: String,
     repeat: impl Fn(&CheckResult) -> String,
     notes: &[String],
     advice: &[String],
 ) -> String {
-    let mut parts = vec![format!("{}\n{overview}", text::cut(title, 120))];
-    parts.extend(text::causes_with(shown(common, report), |it| {
-        Some(repeat(it))
-    }));
+    let mut parts = vec![first_screen];
+    parts.extend(text::causes_with(
+        shown(common, report, evidence),
+        evidence,
+        |it| Some(repeat(it)),
+    ));
     parts.push(format!("{}\n", report::table(report)));
-    let deviates =
-        |it: &&CheckResult| it.expected.is_some() && !is_shown(common, it) && !it.is_newer();
+    let deviates = |it: &&CheckResult| {
+        it.expected.is_some() && !is_shown(common, it, evidence) && !it.is_newer()
+    };
     let hidden = report.results.iter().filter(deviates).count();
     if hidden > 0 {
         parts.push(format!(
@@ -104,7 +123,7 @@ pub(super) fn page(
         ));
     }
     let tolerated = |it: &&CheckResult| !common.verbose && !it.fails(common.strict);
-    let alarming = shown(common, report).filter(tolerated).count();
+    let alarming = shown(common, report, evidence).filter(tolerated).count();
     if alarming > 0 {
         parts.push(format!(
             "shown, though they do not fail the run: {alarming} checks"

@@ -5,7 +5,7 @@ use amqp_codec::{ShortStr, basic};
 
 use super::Connection;
 use crate::event::{Content, SILENCE};
-use crate::failure::{Failure, ensure_eq};
+use crate::failure::Failure;
 
 impl Connection {
     /// As [`expect_delivery`](Self::expect_delivery), for a message that nobody has acked.
@@ -41,6 +41,6 @@ impl Connection {
     ) -> Result<(), Failure> {
         let bodies: Vec<String> = self.drain(channel, queue, 1).await?;
         self.record.lost_a_message.set(bodies.is_empty());
-        ensure_eq("bodies", &bodies, &[body])
+        self.ensure_bodies("bodies", &bodies, &[body])
     }
 }

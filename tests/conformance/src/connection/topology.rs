@@ -2,7 +2,7 @@ use amqp_codec::{ReplyCode, ShortStr, Table, channel, exchange, queue};
 use tokio::time::{Instant, sleep};
 
 use super::{AGAIN, Connection};
-use crate::failure::{Failure, ensure_eq};
+use crate::failure::Failure;
 use crate::shorthand;
 use crate::verify;
 
@@ -117,7 +117,7 @@ impl Connection {
     }
 
     /// Returns the queue's message count once that is `messages`, or the time is up.
-    pub(super) async fn wait_for_count(
+    pub(crate) async fn wait_for_count(
         &mut self,
         channel: u16,
         queue: &[u8],
@@ -150,14 +150,16 @@ impl Connection {
         Ok(true)
     }
 
-    /// As [`ensure_eq`], for the message count of queue.declare-ok. If that is wrong anyway, its own rule is to blame.
+    /// As [`ensure_messages`](Self::ensure_messages), for the message count of queue.declare-ok.
+    /// If that is wrong anyway, its own rule is to blame.
     pub(crate) fn ensure_count(
         &self,
         what: &str,
         count: u32,
         expected: u32,
     ) -> Result<(), Failure> {
-        ensure_eq(what, &count, &expected).inspect_err(|_| self.usage().miscounted(count))
+        self.ensure_messages(what, count, expected)
+            .inspect_err(|_| self.usage().miscounted(count))
     }
 
     /// Waits until there is no such queue: a broker may take its time to delete one that nobody asked it to. Costs the

@@ -5,6 +5,7 @@ mod document;
 mod evidence;
 mod html;
 mod junit;
+mod old_results;
 mod profile;
 pub(crate) mod text;
 
@@ -17,8 +18,7 @@ use crate::catalog;
 use crate::check::{Check, Level};
 use crate::ending::{Ended, Ending};
 use crate::event::END;
-use crate::extension::NOT_ANNOUNCED;
-use crate::failure::{Failure, is_refusal};
+use crate::failure::Failure;
 use crate::harm::Harm;
 use crate::incident::Incident;
 use crate::profile::Profile;
@@ -26,6 +26,7 @@ use crate::verdict::{IN_PART, Verdict};
 
 pub(crate) use breaches::Breaches;
 pub use document::{document, summary};
+pub(crate) use evidence::{Evidence, damages};
 pub use html::matrix;
 pub use junit::junit;
 pub(crate) use junit::junit_with_notice;
@@ -181,31 +182,6 @@ impl CheckResult {
         self.instead.is_none() && self.reason.as_ref().is_some_and(|it| it.starts_with(NEWER))
     }
 
-    /// What is at stake in this result. Messages are at risk only if the check has found that.
-    pub(crate) fn harm(&self) -> Harm {
-        match catalog::labels(&self.check).harm() {
-            Harm::Messages if !self.has_harmed_a_message() => Harm::Valid,
-            harm => harm,
-        }
-    }
-
-    fn has_harmed_a_message(&self) -> bool {
-        let Some(expected) = &self.expected else {
-            return false;
-        };
-        let Some(found) = &self.found else {
-            return false;
-        };
-        let is_untried = matches!(self.verdict, Verdict::Unimplemented | Verdict::NotRun);
-        if is_untried || found == NOT_ANNOUNCED || is_refusal(found) {
-            return false;
-        }
-
-        // The observer's rules and the checks of clients have words of their own.
-        let detail = self.detail.as_deref().unwrap_or_default();
-        !catalog::is_check_of_brokers(&self.check) || evidence::shows_harm(expected, found, detail)
-    }
-
     /// The broker may simply not have the feature. With a capability, the run has found that out.
     pub(crate) fn is_not_built(&self) -> bool {
         let lacks: bool = self.verdict == Verdict::Unimplemented
@@ -222,10 +198,10 @@ impl CheckResult {
     }
 
     /// Whether people need to see it even if it does not fail the run.
-    pub(crate) fn is_alarming(&self) -> bool {
+    pub(crate) fn is_alarming(&self, evidence: Evidence<'_>) -> bool {
         let known = self.verdict == Verdict::Deviation && !self.is_newer();
         let cut_off = self.verdict == Verdict::Extension && self.found.as_deref() == Some(END);
-        let grave = cut_off || self.has_internal_error() || self.harm() == Harm::Messages;
+        let grave = cut_off || self.has_internal_error() || evidence.harm(self) == Harm::Messages;
         grave && !known && self.needs().is_none()
     }
 

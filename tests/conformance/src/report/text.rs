@@ -3,7 +3,7 @@ use std::fmt::Write as _;
 
 use comfy_table::{CellAlignment, Table, presets};
 
-use super::{CheckResult, Report};
+use super::{CheckResult, Evidence, Report};
 use crate::check::Level;
 use crate::escape;
 use crate::extension::NOT_ANNOUNCED;
@@ -60,21 +60,19 @@ struct Cause<'a> {
     results: Vec<&'a CheckResult>,
     /// The checks that could not be set up because of it.
     blocked: Vec<&'a CheckResult>,
-}
-
-impl Cause<'_> {
-    fn harm(&self) -> Harm {
-        let harms = self.results.iter().map(|it| it.harm());
-        harms.min().unwrap_or(Harm::Valid)
-    }
+    /// The worst of its results.
+    harm: Harm,
 }
 
 /// What the broker does not survive comes first, then wrong behaviour, then features that are not
 /// built, each by its [`Harm`]. Of equal harm, what keeps other checks from running comes first,
 /// then an internal error, then what fails the run, then the most frequent.
-fn by_cause<'a>(results: impl Iterator<Item = &'a CheckResult>) -> Vec<Cause<'a>> {
+fn by_cause<'a>(
+    results: impl Iterator<Item = &'a CheckResult>,
+    evidence: Evidence<'_>,
+) -> Vec<Cause<'a>> {
     let (blocked, mut own): (Vec<_>, Vec<_>) = results.partition(|it| it.needs().is_some());
-    own.sort_by_cached_key(|it| it.harm());
+    own.sort_by_cached_key(|result| evidence.harm(result));
     let mut causes: Vec<Cause<'_>> = Vec::new();
     for result in own {
         let at = causes
@@ -84,12 +82,14 @@ fn by_cause<'a>(results: impl Iterator<Item = &'a CheckResult>) -> Vec<Cause<'a>
             causes.push(Cause {
                 results: Vec::new(),
                 blocked: Vec::new(),
+                harm: evidence.harm(result),
             });
             causes.len() - 1
         });
         let Cause {
             results,
             blocked: behind,
+            ..
         } = &mut causes[at];
         let waits =
             |it: &&&CheckResult| it.needs() == Some(&result.check) && it.chopped == result.chopped;
@@ -109,7 +109,7 @@ fn by_cause<'a>(results: impl Iterator<Item = &'a CheckResult>) -> Vec<Cause<'a>
         Reverse((
             is_fatal(first),
             !it.results.iter().all(|result| result.is_not_built()),
-            Reverse(it.harm()),
+            Reverse(it.harm),
             it.blocked.len(),
             first.has_internal_error(),
             first.fails(false),
@@ -157,9 +157,11 @@ fn cause(result: &CheckResult) -> (Verdict, Option<&str>, Option<&str>) {
 pub(crate) fn overview<'a>(
     unexplained: Option<[String; 3]>,
     results: impl Iterator<Item = &'a CheckResult>,
+    evidence: Evidence<'_>,
     repeat: impl Fn(&CheckResult) -> String,
 ) -> String {
-    let entries = by_cause(results).into_iter().map(|it| {
+    let causes = by_cause(results, evidence);
+    let entries = causes.iter().map(|it| {
         let first = it.results[0];
         let mut title = format!("{}: {}", first.word(), first.label());
         if it.results.len() > 1 {
@@ -169,7 +171,7 @@ pub(crate) fn overview<'a>(
             let _ = write!(title, "; {} more need it", it.blocked.len());
         }
         let remarks = [
-            (it.harm() == Harm::Messages, "; messages are at risk"),
+            (it.harm == Harm::Messages, "; messages are at risk"),
             (first.has_internal_error(), "; internal error"),
             (first.is_newer(), "; newer than the profile"),
         ];
@@ -194,6 +196,15 @@ pub(crate) fn overview<'a>(
     }
     if entries.len() > CAUSES {
         let _ = writeln!(out, "{} more causes are below.", entries.len() - CAUSES);
+        let below = causes.iter().skip(causes.len() + CAUSES - entries.len());
+        let at_risk = below
+            .flat_map(|cause| &cause.results)
+            .filter(|result| evidence.harm(result) == Harm::Messages);
+        let labels: Vec<_> = at_risk.map(|result| result.label()).collect();
+        if !labels.is_empty() {
+            let line = format!("Among them, messages are at risk in {}", some_of(&labels));
+            let _ = writeln!(out, "{}", wrapped(&line));
+        }
     }
     out
 }
@@ -201,22 +212,29 @@ pub(crate) fn overview<'a>(
 /// Results by what they have in common, the worst first: one line about all of them, then all about the first, with the
 /// end of its transcript. Checks that could not be set up are named under the check that is to blame.
 pub fn causes<'a>(results: impl Iterator<Item = &'a CheckResult>) -> Vec<String> {
-    causes_with(results, |_| None)
+    causes_with(results, Evidence::Texts, |_| None)
 }
 
 /// As [`causes`], each with the command that repeats it.
 pub(crate) fn causes_with<'a>(
     results: impl Iterator<Item = &'a CheckResult>,
+    evidence: Evidence<'_>,
     repeat: impl Fn(&CheckResult) -> Option<String>,
 ) -> Vec<String> {
-    let causes = by_cause(results);
+    let causes = by_cause(results, evidence);
     causes
         .iter()
-        .map(|it| one_cause(it, repeat(it.results[0])))
+        .map(|it| one_cause(it, evidence, repeat(it.results[0])))
         .collect()
 }
 
-fn one_cause(Cause { results, blocked }: &Cause<'_>, command: Option<String>) -> String {
+fn one_cause(
+    Cause {
+        results, blocked, ..
+    }: &Cause<'_>,
+    evidence: Evidence<'_>,
+    command: Option<String>,
+) -> String {
     let labels = |results: &[&CheckResult]| {
         some_of(&results.iter().map(|it| it.label()).collect::<Vec<_>>())
     };
@@ -238,6 +256,9 @@ fn one_cause(Cause { results, blocked }: &Cause<'_>, command: Option<String>) ->
         lines.push(format!("{verdict}: {count} checks{what}: {names}"));
     }
     lines.extend(facts(first));
+    if let Some(damage) = evidence.damage(first) {
+        lines.push(format!("  damage    {damage}"));
+    }
     if !blocked.is_empty() {
         lines.push(format!("  needed by {}", labels(blocked)));
     }
@@ -330,4 +351,43 @@ fn facts(result: &CheckResult) -> Vec<String> {
         lines.push(format!("  ended     {}", endings.join("; ")));
     }
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checks;
+    use crate::damage::{Damage, Damages};
+    use crate::failure::Failure;
+
+    fn failed(name: &str, expected: &str, found: &str) -> CheckResult {
+        let check = checks::all().into_iter().find(|check| check.name == name);
+        let failure = Some(Failure::new(expected, found));
+        CheckResult::judge(0, &check.expect(name), failure, None, None)
+    }
+
+    #[test]
+    fn a_loss_is_named_even_if_other_causes_fill_the_first_screen() {
+        const LOSS: &str = "queue.quorum/at-least-once-dead-letters";
+        let others = ('a'..).take(CAUSES);
+        let mut results: Vec<_> = others
+            .map(|found| failed("basic.get/empty", "z", &found.to_string()))
+            .collect();
+        results.push(failed(LOSS, "a", "nothing"));
+        let damages = Damages::from([(LOSS.to_owned(), Damage::Missing)]);
+
+        let evidence = Evidence::Stated(&damages);
+        let screen = overview(None, results.iter(), evidence, |_| String::new());
+        let end = format!("1 more causes are below.\nAmong them, messages are at risk in {LOSS}\n");
+        assert!(screen.ends_with(&end), "{screen}");
+    }
+
+    #[test]
+    fn results_without_stated_damage_are_ordered_by_their_texts() {
+        let results = [
+            failed("basic.ack/one", "redelivered true", "redelivered false"),
+            failed("basic.ack/multiple", "basic.get-ok", "basic.get-empty"),
+        ];
+        assert!(causes(results.iter())[0].starts_with("failed: basic.ack/multiple\n"));
+    }
 }

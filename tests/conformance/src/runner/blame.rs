@@ -208,6 +208,10 @@ impl<'a> Blame<'a> {
         let older: Option<&Profile> = self.older_profile(&ran);
         let breaches: Vec<Breach> = ran.breaches.clone();
         let capabilities: Table<'static> = ran.capabilities.clone();
+        // A broker that is lost delivers nothing, which says nothing about its messages.
+        if let Some(damage) = ran.damage.filter(|_| ran.lost.is_none()) {
+            self.run.damages.borrow_mut().insert(ran.case.order, damage);
+        }
 
         let mut result: CheckResult = ran.into_result(self.profile);
         if let Some(mut culprit) = culprit {

@@ -14,6 +14,7 @@ use super::{Run, exchanges};
 use crate::basics::{BASICS, FailedBasic, Usage};
 use crate::check::Check;
 use crate::context::Context;
+use crate::damage::Damage;
 use crate::edition;
 use crate::ending::{Ended, Ending};
 use crate::extension::{NOT_ANNOUNCED, Trials};
@@ -105,6 +106,7 @@ impl Run {
         let outcome = attempt(&case.check, context, self.factor()).await;
         let outcome: Result<(), Failure> = record.ensure_no_flood().and(outcome);
         let took = began.elapsed();
+        let damage = record.damage.get().filter(|_| outcome.is_err());
         if outcome.is_ok() {
             record.passed();
         }
@@ -159,6 +161,7 @@ impl Run {
                 .fault
                 .filter(|fault| !teardown_refused || fault.lost.is_some()),
             reached: record.reached(),
+            damage,
             lost_a_message: record.lost_a_message.get(),
             needs_bare_tcp: record.needs_bare_tcp.get(),
             began,
@@ -251,6 +254,7 @@ pub(super) struct Ran {
     pub(super) reached: bool,
     pub(super) began: Instant,
     pub(super) ended: Instant,
+    pub(super) damage: Option<Damage>,
     lost_a_message: bool,
     needs_bare_tcp: bool,
     observed: Option<String>,

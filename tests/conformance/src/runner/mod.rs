@@ -11,9 +11,9 @@ mod refused;
 mod schedule;
 mod teardown;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -23,13 +23,14 @@ use tokio::time::Instant;
 use crate::basics::{Defects, LAST};
 use crate::check::Check;
 use crate::control::Control;
+use crate::damage::{Damage, Damages};
 use crate::extension::Unannounced;
 use crate::failure::ALARM;
 use crate::incident::{Incident, Lost};
 use crate::preflight;
 use crate::profile::Profile;
 use crate::record::Life;
-use crate::report::CheckResult;
+use crate::report::{self, CheckResult};
 use crate::target::Target;
 #[cfg(doc)]
 use crate::verdict::Verdict;
@@ -143,14 +144,26 @@ pub async fn run(
         .0
 }
 
-/// As [`run`]. Also returns the capabilities of the extensions that the broker has and does not announce.
+/// As [`run`], for the suite's own tests.
+#[doc(hidden)]
+pub async fn run_for_damage(
+    checks: Vec<Rc<Check>>,
+    target: &Target,
+    options: &Options,
+) -> (Found, Damages) {
+    let (found, _, damages) = run_and_learn(checks, target, None, options, |_| {}).await;
+    (found, damages)
+}
+
+/// As [`run`]. Also returns the capabilities of the extensions that the broker has and does not
+/// announce, and what has happened to messages.
 pub(crate) async fn run_and_learn(
     checks: Vec<Rc<Check>>,
     target: &Target,
     profile: Option<&Profile>,
     options: &Options,
     mut done: impl FnMut(&CheckResult),
-) -> (Found, Vec<&'static str>) {
+) -> (Found, Vec<&'static str>, Damages) {
     let cases = cases(checks, options);
     let run = Rc::new(Run {
         id: format!("{:08x}", rand::random::<u32>()),
@@ -160,6 +173,7 @@ pub(crate) async fn run_and_learn(
         begun: Cell::new(0),
         chop: Cell::new(Chop::All),
         served: Cell::new(true),
+        damages: RefCell::default(),
         gone: Cell::new(false),
         single: cases.len() == 1,
         defects: Default::default(),
@@ -186,10 +200,9 @@ pub(crate) async fn run_and_learn(
         progress.record_not_run(case, run.why());
     }
     let there = run.unannounced.take().into_iter().filter(|(_, has)| *has);
-    (
-        progress.finish(),
-        there.map(|(it, _)| it.capability).collect(),
-    )
+    let found = progress.finish();
+    let damages = report::damages(&found.results, &run.damages.borrow());
+    (found, there.map(|(it, _)| it.capability).collect(), damages)
 }
 
 /// How many cases there are: checks, twice those that are chopped too.
@@ -227,6 +240,8 @@ struct Run {
     chop: Cell<Chop>,
     /// The broker declared, routed and gave out a message when the run began: if it does not any more, it is lost.
     served: Cell<bool>,
+    /// What the cases that were judged have stated, by their orders.
+    damages: RefCell<BTreeMap<usize, Damage>>,
     /// The broker was lost and has not come back: nothing is run any more.
     gone: Cell<bool>,
     /// There is one case: nobody else can have done what happens to the broker.

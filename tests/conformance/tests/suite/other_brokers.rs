@@ -1,11 +1,13 @@
 //! What the program says about brokers that are unlike RabbitMQ, and what becomes of profiles of earlier releases.
 //! The broker in memory plays these brokers, behind proxies.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use amqp_broker::Broker;
 use amqp_codec::{
-    MethodId, ReplyCode, Table, basic, channel, confirm, connection, exchange, queue, table, tx,
+    MethodId, ReplyCode, Table, basic, channel, confirm, connection, exchange, queue, short, table,
+    tx,
 };
 use amqp_conformance::Verdict;
 use amqp_conformance::report::{CheckResult, Report};
@@ -19,6 +21,7 @@ use crate::blame::Faulty;
 use crate::fuzz::reads_expiration_as_a_date;
 
 const ORDER: &str = "basic.publish/mandatory-unroutable-returned-before-ack";
+const NO_ROUTE: &str = "queue.quorum/at-least-once-keeps-what-has-no-route";
 const MISSING_QUEUE: &str = "routing.default/missing-queue-is-unroutable";
 
 /// One run of the program.
@@ -26,6 +29,7 @@ struct Run {
     status: i32,
     out: String,
     report: Report,
+    json: serde_json::Value,
     /// What `amqp-conformance profile` makes of it.
     profile: String,
 }
@@ -51,6 +55,7 @@ async fn run(url: &str, profile: Option<&str>, arguments: &str) -> Run {
         status: output.status.code().expect("it ends by itself"),
         out: text(output.stdout),
         report: serde_json::from_slice(&json).expect("a report"),
+        json: serde_json::from_slice(&json).expect("JSON"),
         profile: text(program("profile a.json").await.stdout),
     }
 }
@@ -326,6 +331,9 @@ async fn messages_are_at_risk_only_if_a_check_has_found_that() {
     const END: &str = "tx/connection-end-discards";
     const DROPPED: &str = "queue.arguments/dead-letter-of-the-dropped";
     const ORDERED: &str = "queue/messages-in-order";
+    const OUTLIVES: &str = "queue.declare/outlives-its-connection";
+    const BACKLOG: &str = "queue.classic/large-backlog-deleted";
+    const PRIORITIES: &str = "queue.classic/large-backlog-with-priorities";
     let declares = |change: fn(&mut queue::Declare<'static>)| misreads(change);
     let ignores = |argument: &'static str| {
         misreads(move |it: &mut queue::Declare<'static>| _ = it.arguments.remove(argument))
@@ -339,6 +347,15 @@ async fn messages_are_at_risk_only_if_a_check_has_found_that() {
         out.tell_server(&method_frame(channel, &ack));
         out.tell_server(&method_frame(channel, &recover));
     });
+    let publishes = Arc::new(AtomicUsize::new(0));
+    let loses_second_publish = misreads(move |publish: &mut basic::Publish<'static>| {
+        if publish.routing_key.to_string().contains("quorum")
+            && publishes.fetch_add(1, Ordering::Relaxed) == 1
+        {
+            publish.routing_key = short!("no such queue");
+        }
+    });
+    let ignores_prefetch = misreads(|qos: &mut basic::Qos| qos.prefetch_count = 0);
     let commits_early = answers(|_: tx::Select| tx::SelectOk {});
     let rows = [
         (RECOVER, omits_flag, false),
@@ -352,6 +369,12 @@ async fn messages_are_at_risk_only_if_a_check_has_found_that() {
         (DROPPED, ignores("x-dead-letter-routing-key"), true),
         (ORDERED, postpones(MethodId::BASIC_DELIVER), false),
         (ORDERED, duplicates(MethodId::BASIC_DELIVER), true),
+        (OUTLIVES, declares(|it| it.exclusive = true), true),
+        (NO_ROUTE, ignores("x-max-length"), false),
+        (NO_ROUTE, ignores("x-overflow"), true),
+        (NO_ROUTE, loses_second_publish, true),
+        (BACKLOG, ignores_prefetch, false),
+        (PRIORITIES, ignores("x-max-priority"), false),
     ];
 
     let runs = rows.map(async |(check, fault, is_at_risk)| {
@@ -363,6 +386,20 @@ async fn messages_are_at_risk_only_if_a_check_has_found_that() {
         assert_eq!(is_marked, Some(is_at_risk), "{}", found.out);
     });
     futures_util::future::join_all(runs).await;
+}
+
+#[tokio::test]
+async fn a_loss_that_does_not_fail_the_run_is_on_the_first_screen() {
+    let at_most_once = misreads(|declare: &mut queue::Declare<'static>| {
+        declare.arguments.remove("x-dead-letter-strategy");
+    });
+    let broker = broker([at_most_once]).await;
+    let found = run(&broker.url, None, &format!("--filter {NO_ROUTE}")).await;
+
+    let title = format!("extension: {NO_ROUTE}; messages are at risk");
+    assert_eq!(found.exits(0).screen(), [title], "{}", found.out);
+    found.says("\n  damage    a message is missing\n");
+    assert_eq!(found.json["damage"][NO_ROUTE], "missing");
 }
 
 #[tokio::test]

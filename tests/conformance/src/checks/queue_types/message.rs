@@ -8,6 +8,9 @@ use crate::Failure;
 use crate::event::Content;
 use crate::size::Size;
 
+/// What a script calls a body of `fill` that is not intact.
+pub(super) const DAMAGED: &str = "damaged";
+
 /// A message that was delivered or got.
 pub(super) struct Message {
     pub(super) body: String,
@@ -74,7 +77,7 @@ pub(super) fn numbered(number: u64, size: Size) -> Vec<u8> {
 fn name_of(body: &[u8], size: Size) -> String {
     match body.first_chunk().copied().map(u64::from_be_bytes) {
         Some(number) if body == numbered(number, size) => number.to_string(),
-        _ if body.contains(&0) => "damaged".to_owned(),
+        _ if body.contains(&0) => DAMAGED.to_owned(),
         _ => String::from_utf8_lossy(body).into_owned(),
     }
 }

@@ -6,6 +6,7 @@
 mod message;
 mod player;
 mod script;
+mod seen;
 
 use std::sync::LazyLock;
 

@@ -9,13 +9,15 @@ use amqp_codec::{
 use tokio::time::{Instant, sleep};
 
 use super::message::{self, Message};
-use super::script::{NOTHING, OK, Script, Step, Verb};
+use super::script::{OK, Script, Step, Verb};
+use super::seen::Seen;
 use crate::checks::steps::{
     TOO_BUSY, dead_end, defaults_to_quorum, lacks_rights, unless_none_is_transient,
 };
 use crate::connection::Confirm;
+use crate::damage::Damage;
 use crate::event::{Event, SILENCE};
-use crate::{Connection, Context, Failure, ensure, shorthand, verify};
+use crate::{Connection, Context, Failure, ensure, shorthand};
 
 /// The channel of all steps but `publish` and `dead`.
 const MAIN: u16 = 1;
@@ -35,6 +37,7 @@ const AGAIN: Duration = Duration::from_millis(10);
 pub(super) async fn play(cx: &Context, kind: &str, script: &Script) -> Result<(), Failure> {
     let mut player = Player::new(cx, kind, ShortStr::default()).await?;
     let (mut expected, mut found, mut first_refusal) = (Vec::new(), Vec::new(), None);
+    let mut is_as_assumed = true;
     let mut steps = script.0.iter().peekable();
     while let Some(step) = steps.next() {
         let (result, refusal) = match player.attempt(step).await {
@@ -48,11 +51,21 @@ pub(super) async fn play(cx: &Context, kind: &str, script: &Script) -> Result<()
                 return Err(failure);
             }
             Err(failure) => {
+                player.seen = Seen::Other;
                 player.recover_from(&failure, step.verb).await?;
                 (failure.found.clone(), Some(failure))
             }
         };
         if result != step.expected && !excused(cx, kind, step, refusal.as_ref()).await {
+            // Once the queue differs from what the script assumes, later steps prove nothing.
+            if is_as_assumed {
+                is_as_assumed = player.seen.has_the_bodies_of(step);
+                player.client.report_damage(player.seen.damage(step));
+                // The probe would change the results of further steps.
+                if steps.peek().is_none() && player.has_lost_dead_letter().await == Ok(true) {
+                    player.client.report_damage(Damage::Missing);
+                }
+            }
             expected.push(format!("{} -> {}", step.label, step.expected));
             found.push(format!("{} -> {result}", step.label));
             if let Some(refusal) = refusal {
@@ -110,6 +123,10 @@ struct Player<'a> {
     tags: BTreeMap<String, u64>,
     /// The offset of each body in its stream. RabbitMQ skips one where a segment begins.
     offsets: BTreeMap<String, i64>,
+    /// Whether dead letters go to an exchange that routes nothing.
+    has_dead_end: bool,
+    /// What the last step has seen.
+    seen: Seen,
 }
 
 type Outcome = Result<String, Failure>;
@@ -132,6 +149,8 @@ impl<'a> Player<'a> {
             inbox: VecDeque::new(),
             tags: BTreeMap::new(),
             offsets: BTreeMap::new(),
+            has_dead_end: false,
+            seen: Seen::Other,
         })
     }
 
@@ -172,6 +191,7 @@ impl<'a> Player<'a> {
     }
 
     async fn step(&mut self, step: &Step) -> Outcome {
+        self.seen = Seen::Other;
         match step.verb {
             Verb::Publish => return self.publish(step).await,
             Verb::Get => return self.get_one(step).await,
@@ -231,7 +251,8 @@ impl<'a> Player<'a> {
 
     async fn call<M: OwnedMethod>(&mut self, request: impl MethodFields) -> Result<M, Failure> {
         self.client.send(MAIN, request).await?;
-        verify::method(&self.next_but_deliveries().await?, MAIN)
+        let event = self.next_but_deliveries().await?;
+        self.client.verify(&event, MAIN)
     }
 
     /// A round trip to the queue, so that the channel is done with what was sent before.
@@ -268,7 +289,8 @@ impl Player<'_> {
             arguments.insert("x-dead-letter-exchange", "")?;
             arguments.insert("x-dead-letter-routing-key", dead)?;
         }
-        if step.has("dead-end") {
+        self.has_dead_end = step.has("dead-end");
+        if self.has_dead_end {
             let exchange = dead_end(self.cx, &mut self.client, MAIN).await?;
             declare
                 .arguments
@@ -302,10 +324,18 @@ impl Player<'_> {
             if right || Instant::now() >= deadline {
                 if !right && step.verb == Verb::Ready {
                     self.client.usage().miscounted(count);
+                    self.see_count(count);
                 }
                 return Ok(count.to_string());
             }
             sleep(AGAIN).await;
+        }
+    }
+
+    fn see_count(&mut self, count: u32) {
+        // A broker that ignores the prefetch has delivered what the script takes for ready.
+        if self.inbox.is_empty() {
+            self.seen = Seen::Count(count);
         }
     }
 
@@ -340,6 +370,7 @@ impl Player<'_> {
     async fn purge(&mut self) -> Outcome {
         let purge = shorthand::purge(self.queue.clone());
         let purged: queue::PurgeOk = self.call(purge).await?;
+        self.see_count(purged.message_count);
         Ok(purged.message_count.to_string())
     }
 
@@ -351,6 +382,7 @@ impl Player<'_> {
             ..Default::default()
         };
         let deleted: queue::DeleteOk = self.call(delete).await?;
+        self.see_count(deleted.message_count);
         Ok(deleted.message_count.to_string())
     }
 }
@@ -375,7 +407,8 @@ impl Player<'_> {
         }
         let confirms = client.expect_confirms_after(PUBLISHER, first, self.published);
         let answers: Vec<Confirm> = confirms.await?.into_values().collect();
-        ensure(!answers.contains(&Confirm::Nack), "acks", "basic.nack")
+        let outcome = ensure(!answers.contains(&Confirm::Nack), "acks", "basic.nack");
+        self.client.or_damage(Damage::FalselyAnswered, outcome)
     }
 
     async fn publish(&mut self, step: &Step) -> Outcome {
@@ -395,10 +428,29 @@ impl Player<'_> {
                 nacked.push(body.as_str());
             }
         }
-        Ok(match nacked.is_empty() {
-            true => OK.to_owned(),
-            false => format!("nacks {}", nacked.join(" ")),
-        })
+        if nacked.is_empty() {
+            self.seen = Seen::Acks;
+            return Ok(OK.to_owned());
+        }
+        self.seen = Seen::Nacks;
+        Ok(format!("nacks {}", nacked.join(" ")))
+    }
+
+    /// For a publish that should have been nacked, because a dead letter without a route fills the
+    /// queue. The letter is gone, unless the queue has no limit at all and takes a further message.
+    async fn has_lost_dead_letter(&mut self) -> Result<bool, Failure> {
+        if !(self.has_dead_end && matches!(self.seen, Seen::Acks)) {
+            return Ok(false);
+        }
+        let wanted = self.ask().await?.message_count.saturating_add(1);
+        let (client, last) = (&mut self.client, self.published);
+        client.publish(PUBLISHER, "", &self.queue, "probe").await?;
+        let confirms = client.expect_confirms_after(PUBLISHER, last, last + 1);
+        if confirms.await?.get(&(last + 1)) == Some(&Confirm::Nack) {
+            return Ok(true);
+        }
+        let ready = client.wait_for_count(MAIN, self.queue.as_ref(), wanted);
+        Ok(ready.await? < wanted)
     }
 
     async fn get(&mut self, verb: Verb) -> Result<Option<Message>, Failure> {
@@ -412,7 +464,7 @@ impl Player<'_> {
         if let Some(Method::BasicGetEmpty(_)) = event.method() {
             return Ok(None);
         }
-        let got = verify::method(&event, MAIN)?;
+        let got = self.client.verify(&event, MAIN)?;
         let content = self.client.content_of(MAIN, got).await?;
         Ok(Some(Message::got(content, self.cx.size())))
     }
@@ -429,29 +481,37 @@ impl Player<'_> {
         }
     }
 
-    /// Remembers the message's tag for a later settlement.
-    fn show(&mut self, message: Message, step: &Step) -> String {
-        let shown = message.show(step);
-        if let Some(offset) = message.headers.get_i64("x-stream-offset") {
-            self.offsets.insert(message.body.clone(), offset);
+    /// The result of a step that has read these messages.
+    fn show(&mut self, messages: &[Message], step: &Step) -> Vec<String> {
+        let bodies = messages.iter().map(|message| message.body.clone());
+        self.seen = Seen::Bodies(bodies.collect());
+        messages.iter().map(|message| message.show(step)).collect()
+    }
+
+    /// Remembers tags and offsets for later steps.
+    fn remember(&mut self, messages: &[Message]) {
+        for message in messages {
+            if let Some(offset) = message.headers.get_i64("x-stream-offset") {
+                self.offsets.insert(message.body.clone(), offset);
+            }
+            self.tags.insert(message.body.clone(), message.delivery_tag);
         }
-        self.tags.insert(message.body, message.delivery_tag);
-        shown
     }
 
     async fn get_one(&mut self, step: &Step) -> Outcome {
         let got = self.get_after(0, step).await?;
-        Ok(got.map_or_else(|| NOTHING.to_owned(), |it| self.show(it, step)))
+        self.remember(got.as_slice());
+        Ok(message::list(&self.show(got.as_slice(), step)))
     }
 
     async fn drain(&mut self, step: &Step) -> Outcome {
-        let mut shown = Vec::new();
-        while shown.len() < BOUNCES
-            && let Some(message) = self.get_after(shown.len(), step).await?
+        let mut got = Vec::new();
+        while got.len() < BOUNCES
+            && let Some(message) = self.get_after(got.len(), step).await?
         {
-            shown.push(message.show(step));
+            got.push(message);
         }
-        Ok(message::list(&shown))
+        Ok(message::list(&self.show(&got, step)))
     }
 
     async fn receive(&mut self, step: &Step) -> Outcome {
@@ -466,32 +526,29 @@ impl Player<'_> {
         while self.inbox.len() < wanted && instead.is_none() {
             instead = self.next().await?;
         }
-        let mut shown = Vec::new();
-        while shown.len() < wanted
-            && let Some(message) = self.inbox.pop_front()
-        {
-            shown.push(self.show(message, step));
-        }
+        let got: Vec<_> = self.inbox.drain(..wanted.min(self.inbox.len())).collect();
+        self.remember(&got);
+        let mut shown = self.show(&got, step);
         match instead {
             None | Some(Event::Silence(_)) => {}
             Some(event) if event.typed::<basic::Cancel>().is_some() => shown.push(event.found()),
-            Some(event) => return Err(Failure::unexpected("basic.deliver", &event)),
+            Some(event) => return Err(self.client.unexpected("basic.deliver", &event)),
         }
         Ok(message::list(&shown))
     }
 
     async fn dead_letters(&mut self, step: &Step) -> Outcome {
-        let mut shown = Vec::new();
-        while shown.len() < step.messages() {
+        let mut letters = Vec::new();
+        while letters.len() < step.messages() {
             let event = self.client.next_on(DEAD_LETTERS).await;
             if matches!(event, Event::Silence(_) | Event::Elsewhere(_)) {
                 break;
             }
-            let deliver = verify::method(&event, DEAD_LETTERS)?;
+            let deliver = self.client.verify(&event, DEAD_LETTERS)?;
             let letter = self.client.content_of(DEAD_LETTERS, deliver).await?;
-            shown.push(Message::delivered(letter, self.cx.size()).show(step));
+            letters.push(Message::delivered(letter, self.cx.size()));
         }
-        Ok(message::list(&shown))
+        Ok(message::list(&self.show(&letters, step)))
     }
 
     async fn settle(&mut self, step: &Step) -> Result<(), Failure> {
@@ -578,7 +635,7 @@ impl Player<'_> {
         let event = self.next_but_deliveries().await;
         self.client.set_patience(patience);
         let event = event?;
-        verify::method::<basic::Cancel>(&event, MAIN)?;
+        self.client.verify::<basic::Cancel>(&event, MAIN)?;
         self.inbox.clear();
         Ok(event.found())
     }

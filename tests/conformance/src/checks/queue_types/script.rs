@@ -157,13 +157,22 @@ impl Step {
 
     /// How many messages the expected result lists.
     pub(super) fn messages(&self) -> usize {
-        match self.expected.as_str() {
-            NOTHING => 0,
-            list => list
-                .split(", ")
-                .map(|item| range(item).map_or(1, Iterator::count))
-                .sum(),
-        }
+        self.items()
+            .map(|item| range(item).map_or(1, Iterator::count))
+            .sum()
+    }
+
+    /// The bodies that the expected result lists.
+    pub(super) fn bodies(&self) -> Vec<String> {
+        let bodies = self.items().flat_map(|item| match range(item) {
+            Some(numbers) => numbers.map(|number| number.to_string()).collect(),
+            None => Vec::from_iter(item.split(' ').next().map(str::to_owned)),
+        });
+        bodies.collect()
+    }
+
+    fn items(&self) -> impl Iterator<Item = &str> {
+        self.expected.split(", ").filter(|item| *item != NOTHING)
     }
 }
 

@@ -5,6 +5,7 @@ use futures_util::future::{FutureExt as _, try_join};
 use super::Work::{self, Bind, Commit, Consume, Get, Publish, Purge, Settle};
 use super::stock::POSSIBLE;
 use super::{BURST, End, Outcome, Round, limit_prefetch};
+use crate::damage::Damage;
 use crate::harm::Harm;
 use crate::{Check, Context, check, edition, ensure};
 
@@ -131,6 +132,7 @@ pub(super) async fn expect_no_bindings(cx: &Context, round: &Round, keys: u64) -
     owner.publish(1, "", &round.queue, "last").await?;
 
     let is_first = owner.expect_delivery(1).await?.body == "last";
-    ensure(is_first, POSSIBLE, "routing by an ended binding")?;
+    let outcome = ensure(is_first, POSSIBLE, "routing by an ended binding");
+    owner.or_damage(Damage::Extra, outcome)?;
     round.end_queue(owner).await
 }
