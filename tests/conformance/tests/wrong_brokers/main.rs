@@ -4,8 +4,12 @@
 //! group of checks says which, in the words of [`WrongBroker`]. For each of them a check that it names must pass
 //! through the same proxy when nothing is changed, and fail when it is. And each check can pass: what no RabbitMQ does
 //! as the specification says is [mended](mended). A broker that is [strange](strange) in one way costs no other check.
+//! `failures.toml` says how each check must fail, and [losses] are planted under each check that
+//! guards messages.
 //! `cargo test -p amqp-conformance --test wrong_brokers NAME` runs one.
 
+mod failures;
+mod losses;
 mod mended;
 mod strange;
 mod trial;
@@ -58,6 +62,10 @@ fn main() {
             let names = brokers.iter().map(|it| it.name).collect();
             move || trial::distinct(names, AT_LEAST)
         }),
+        Trial::test("all/rows-are-used", {
+            let brokers = brokers.clone();
+            move || failures::no_row_is_left_over(&brokers)
+        }),
     ];
     trials.extend(
         brokers
@@ -76,6 +84,7 @@ fn main() {
             .map(|broker| Trial::test(broker.name, move || trial::passes(&broker))),
     );
     trials.extend(strange::trials());
+    trials.extend(losses::trials());
     libtest_mimic::run(&arguments, trials).exit();
 }
 

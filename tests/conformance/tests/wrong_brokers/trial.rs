@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::{Arc, LazyLock, PoisonError};
 
 use amqp_conformance::control::Control;
+use amqp_conformance::damage::Damage;
 use amqp_conformance::report::{self, CheckResult};
 use amqp_conformance::runner::{self, Options, PANIC};
 use amqp_conformance::{Profile, Target, Verdict, checks};
@@ -14,11 +15,12 @@ use futures_util::{StreamExt as _, stream};
 use libtest_mimic::Failed;
 use tokio::sync::{Mutex, MutexGuard, OnceCell};
 
+use crate::failures;
 use crate::mended::MendedBroker;
 use amqp_tests::wrong::{Fault, WrongBroker, nothing, serve};
 
 /// Short, because a wrong broker is often one that says nothing; and for a machine that is busy otherwise.
-const TIMEOUT_FACTORS: [f64; 3] = [0.25, 1.0, 4.0];
+pub(crate) const TIMEOUT_FACTORS: [f64; 3] = [0.25, 1.0, 4.0];
 
 /// How many of a broker's checks are run side by side.
 const AT_ONCE: usize = 6;
@@ -32,20 +34,20 @@ pub(crate) fn is_caught(wrong: &WrongBroker) -> Result<(), Failed> {
         return Err("no check is named".into());
     }
     side_by_side(&wrong.caught_by, async |check: &'static str| {
-        holds(check, &wrong.fault).await
+        holds(check, wrong).await
     })
 }
 
-fn side_by_side(
-    checks: &[&'static str],
-    trial: impl AsyncFn(&'static str) -> Result<(), String>,
+pub(crate) fn side_by_side<T: Copy>(
+    cases: &[T],
+    trial: impl AsyncFn(T) -> Result<(), String>,
 ) -> Result<(), Failed> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
     runtime.block_on(async {
-        let complaints: Vec<String> = stream::iter(checks)
-            .map(|check| trial(check))
+        let complaints: Vec<String> = stream::iter(cases)
+            .map(|case| trial(*case))
             .buffer_unordered(AT_ONCE)
             .filter_map(async |held| held.err())
             .collect()
@@ -57,18 +59,30 @@ fn side_by_side(
     })
 }
 
-/// The check passes without the fault and fails with it, at the same patience.
-async fn holds(check: &'static str, fault: &Fault) -> Result<(), String> {
+/// The check passes without the fault and fails with it as expected, with no less time.
+async fn holds(check: &'static str, wrong: &WrongBroker) -> Result<(), String> {
     if !conforms(check) && !is_up_to_timing(check) {
         return Err(format!("{check}: the node is not known to pass it"));
     }
     let node = &Node::of(check).await;
-    let factor = passes_unharmed(check, node).await?;
-    let result = run(check, node, Arc::clone(fault), factor).await;
-    match not_caught(&result) {
-        None => Ok(()),
-        Some(why) => Err(format!("{why}:\n{}", report::failure(&result))),
+    let least = passes_unharmed(check, node).await?;
+    let mut complaint = String::new();
+    // On a busy machine the check may run out of time before it meets the fault.
+    for factor in TIMEOUT_FACTORS
+        .into_iter()
+        .filter(|factor| *factor >= least)
+    {
+        let outcome = run(check, node, Arc::clone(&wrong.fault), factor).await;
+        let failure = report::failure(&outcome.result);
+        if let Some(why) = not_caught(&outcome.result) {
+            return Err(format!("{why}:\n{failure}"));
+        }
+        match failures::compare(wrong.name, &outcome) {
+            Ok(()) => return Ok(()),
+            Err(why) => complaint = format!("{why}:\n{failure}"),
+        }
     }
+    Err(complaint)
 }
 
 /// The patience at which the check passes behind a proxy that changes nothing. Found out once for each check, however many
@@ -83,7 +97,7 @@ async fn passes_unharmed(check: &'static str, node: &Node) -> Result<f64, String
     let find_out = async || {
         let mut complaint = String::new();
         for factor in TIMEOUT_FACTORS {
-            let right = run(check, node, nothing(), factor).await;
+            let right = run(check, node, nothing(), factor).await.result;
             if !right.verdict.fails(true) {
                 return Ok(factor);
             }
@@ -103,7 +117,9 @@ pub(crate) fn passes(mended: &MendedBroker) -> Result<(), Failed> {
         let node = &Node::of(check).await;
         let mut complaint = String::new();
         for factor in TIMEOUT_FACTORS {
-            let result = run(check, node, Arc::clone(&mended.fault), factor).await;
+            let result = run(check, node, Arc::clone(&mended.fault), factor)
+                .await
+                .result;
             if result.verdict == Verdict::Passed {
                 return Ok(());
             }
@@ -119,7 +135,7 @@ fn conforms(check: &str) -> bool {
 }
 
 /// What a check is held against.
-enum Node {
+pub(crate) enum Node {
     Shared(SocketAddr),
     /// For checks that RabbitMQ passes only with luck.
     InMemory(amqp_broker::Broker),
@@ -131,7 +147,7 @@ impl Node {
     async fn of(check: &str) -> Self {
         static HURT: Mutex<Option<Broker>> = Mutex::const_new(None);
         if is_up_to_timing(check) {
-            return Self::InMemory(amqp_broker::Broker::start().await.expect("a free port"));
+            return Self::in_memory().await;
         }
         if !checks::all().iter().any(|it| it.name == check && it.hurts) {
             return Self::Shared(Broker::shared(VERSION).await.address());
@@ -141,6 +157,10 @@ impl Node {
             *node = Some(Broker::start(VERSION).await);
         }
         Self::Hurt(node)
+    }
+
+    pub(crate) async fn in_memory() -> Self {
+        Self::InMemory(amqp_broker::Broker::start().await.expect("a free port"))
     }
 
     fn address(&self) -> SocketAddr {
@@ -164,22 +184,37 @@ impl Node {
     }
 }
 
-async fn run(name: &str, node: &Node, fault: Fault, factor: f64) -> CheckResult {
+pub(crate) struct Outcome {
+    pub(crate) result: CheckResult,
+    /// What has happened to a message, if the result has the mark "messages are at risk".
+    pub(crate) damage: Option<Damage>,
+}
+
+async fn run(name: &str, node: &Node, fault: Fault, factor: f64) -> Outcome {
+    let options = Options {
+        timeout_factor: factor,
+        hurt: true,
+        control: node.operator(),
+        ..Options::default()
+    };
+    run_with(name, node, fault, options).await
+}
+
+pub(crate) async fn run_with(name: &str, node: &Node, fault: Fault, options: Options) -> Outcome {
     let address = serve(node.address(), fault).await;
     let target = Target::parse(&format!("amqp://{address}")).expect("an address makes a URL");
     let check = checks::all().into_iter().find(|it| it.name == name);
     let check = Rc::new(check.expect("it was found before"));
     let options = Options {
-        timeout_factor: factor,
-        hurt: true,
-        control: node.operator(),
         // It is not gone, it is wrong.
         patience: None,
-        ..Options::default()
+        ..options
     };
-    let mut found = runner::run(vec![check], &target, None, &options, |_| {}).await;
+    let (mut found, mut damages) = runner::run_for_damage(vec![check], &target, &options).await;
     // A fault in its teardown comes after it.
-    found.results.remove(0)
+    let result = found.results.remove(0);
+    let damage = damages.remove(name);
+    Outcome { result, damage }
 }
 
 /// Why this is not how a check catches a wrong broker.
