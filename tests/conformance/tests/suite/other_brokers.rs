@@ -332,8 +332,6 @@ async fn messages_are_at_risk_only_if_a_check_has_found_that() {
     const DROPPED: &str = "queue.arguments/dead-letter-of-the-dropped";
     const ORDERED: &str = "queue/messages-in-order";
     const OUTLIVES: &str = "queue.declare/outlives-its-connection";
-    const BACKLOG: &str = "queue.classic/large-backlog-deleted";
-    const PRIORITIES: &str = "queue.classic/large-backlog-with-priorities";
     let declares = |change: fn(&mut queue::Declare<'static>)| misreads(change);
     let ignores = |argument: &'static str| {
         misreads(move |it: &mut queue::Declare<'static>| _ = it.arguments.remove(argument))
@@ -355,7 +353,6 @@ async fn messages_are_at_risk_only_if_a_check_has_found_that() {
             publish.routing_key = short!("no such queue");
         }
     });
-    let ignores_prefetch = misreads(|qos: &mut basic::Qos| qos.prefetch_count = 0);
     let commits_early = answers(|_: tx::Select| tx::SelectOk {});
     let rows = [
         (RECOVER, omits_flag, false),
@@ -373,8 +370,6 @@ async fn messages_are_at_risk_only_if_a_check_has_found_that() {
         (NO_ROUTE, ignores("x-max-length"), false),
         (NO_ROUTE, ignores("x-overflow"), true),
         (NO_ROUTE, loses_second_publish, true),
-        (BACKLOG, ignores_prefetch, false),
-        (PRIORITIES, ignores("x-max-priority"), false),
     ];
 
     let runs = rows.map(async |(check, fault, is_at_risk)| {

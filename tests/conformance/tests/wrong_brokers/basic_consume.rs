@@ -157,6 +157,7 @@ fn qos() -> Vec<WrongBroker> {
             "basic.qos/withholds-until-acked",
             "basic.qos/each-consumer-has-its-own",
             "basic.qos/global-is-for-the-channel",
+            "queue.classic/large-backlog-deleted",
         ]),
         wrong(
             "basic.qos/grows-with-a-requeue",

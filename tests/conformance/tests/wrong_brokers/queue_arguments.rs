@@ -84,6 +84,9 @@ pub(crate) fn brokers() -> Vec<WrongBroker> {
             "queue.arguments/knows-no-priorities",
             misreads_properties(|it| it.priority = None),
         )
-        .caught_by(["queue.arguments/higher-priority-first"]),
+        .caught_by([
+            "queue.arguments/higher-priority-first",
+            "queue.classic/large-backlog-with-priorities",
+        ]),
     ]
 }
