@@ -1,8 +1,8 @@
 //! What a check has found to have happened to a message.
 //!
-//! The step that finds it tells the check's [`Record`](crate::record::Record), and the report gets
-//! it beside the results. `Failure` and `CheckResult` cannot have a field for it, because programs
-//! build them field by field.
+//! The step that finds it tells the check's record, and the report gets it beside the results.
+//! `Failure` and `CheckResult` cannot have a field for it, because programs build them field by
+//! field.
 
 use std::collections::BTreeMap;
 use std::fmt;
