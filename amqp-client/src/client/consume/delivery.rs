@@ -47,6 +47,7 @@ pub struct Delivery {
     origin: Origin,
     keeper: Mutex<Keeper>,
     attempt: AtomicU32,
+    goes_alone: bool,
     /// Boxed, because few deliveries have any.
     bookkeeping: Option<Box<Bookkeeping>>,
 }
@@ -77,6 +78,7 @@ impl Delivery {
             origin,
             keeper: Mutex::new(Keeper::Itself(progress)),
             attempt: AtomicU32::new(1),
+            goes_alone: false,
             bookkeeping: None,
         }
     }

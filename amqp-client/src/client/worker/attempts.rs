@@ -18,8 +18,9 @@ pub(super) fn take_over(delivery: &mut Delivery, failures: &Failures) -> i64 {
     retried
 }
 
-/// Calls `attempt` once, and again for each retry that waits in the worker.
-pub(super) async fn process<F: Future<Output = Result<(), Failed>>>(
+/// Calls `attempt` once, and again for each retry that waits in the worker. An attempt without a
+/// result leaves the message as it is.
+pub(super) async fn process<F: Future<Output = Option<Result<(), Failed>>>>(
     delivery: &Delivery,
     mut retried: i64,
     mut attempt: impl FnMut() -> F,
@@ -31,8 +32,10 @@ pub(super) async fn process<F: Future<Output = Result<(), Failed>>>(
     }
     loop {
         delivery.set_attempt(retried.saturating_add(1).try_into().unwrap_or(u32::MAX));
-        let Err(failed) = attempt().await else {
-            break;
+        let failed = match attempt().await {
+            Some(Ok(())) => break,
+            Some(Err(failed)) => failed,
+            None => return,
         };
         if !failures.retries_in_worker(delivery, &failed, retried).await {
             break;

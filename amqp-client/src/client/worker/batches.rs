@@ -86,7 +86,7 @@ impl Batching {
                 batching: self,
                 handler: handler.clone(),
                 failures: failures.clone(),
-                last_failure: None,
+                failure_after_stop: None,
             };
             caller.run().in_current_span()
         };

@@ -160,7 +160,7 @@ async fn dispatch(
     mut spawn: Spawn,
 ) -> JoinSet<()> {
     let mut running = JoinSet::new();
-    // The last task for a message that goes alone.
+    // The last task, if its message goes alone.
     let mut alone: Option<AbortHandle> = None;
     loop {
         while running.try_join_next().is_some() {}
@@ -175,8 +175,12 @@ async fn dispatch(
             // The prefetch alone does not limit the number of tasks, because old tasks may still be running when
             // the broker delivers more messages after a reconnect.
             delivery = stop.unless_stopped(|cx| reader.poll_next(cx)), if has_room => match delivery {
-                Some(delivery) if delivery.goes_alone() => alone = Some(spawn(&mut running, delivery)),
-                Some(delivery) => _ = spawn(&mut running, delivery),
+                Some(mut delivery) => {
+                    delivery.decide_if_alone();
+                    let goes_alone = delivery.goes_alone();
+                    let task = spawn(&mut running, delivery);
+                    alone = goes_alone.then_some(task);
+                }
                 None => return running,
             },
         }

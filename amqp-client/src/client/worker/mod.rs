@@ -311,7 +311,8 @@ impl Worker {
             let turn = turns.as_mut().map(|turns| turns.take(&delivery));
             let (handle, failures) = (handle.clone(), failures.clone());
             async move {
-                let attempt = || handling::run(&*handle, &delivery, time_limit);
+                let attempt =
+                    || async { Some(handling::run(&*handle, &delivery, time_limit).await) };
                 // A closure, and a box for the rarer case: the task holds the future of `process` once, and stays small.
                 let work = || process(&delivery, retried, attempt, &failures).instrument(span);
                 match turn {
@@ -322,7 +323,8 @@ impl Worker {
                 }
             }
         };
-        prepared.consume(Acks::Plain, task, stop).await
+        // The box keeps this future small.
+        Box::pin(prepared.consume(Acks::Plain, task, stop)).await
     }
 
     /// Like [`run`](Self::run), but passes up to `size` messages to each call of the handler, in
@@ -345,7 +347,8 @@ impl Worker {
     ///
     /// At a stop, the worker handles the messages that it has received, until a call fails. It then
     /// requeues the rest, which can change their order in a quorum queue. It parks those of a
-    /// stream, with the error of that call.
+    /// stream, with the error of that call. With `dead_letter_failures` it cannot park them, and
+    /// reports them as lost instead.
     ///
     /// # Quorum queues
     /// A crash or a lost connection counts against the
@@ -354,10 +357,12 @@ impl Worker {
     /// therefore handled alone and at once, and the next interruption
     /// [lowers the prefetch](crate::guide::losses#messages-near-their-delivery-limit). While the
     /// prefetch is low, a batch may not wait for `wait`. Full batches resume after such messages.
+    /// If such a message fails, and its retries wait in the worker, all other messages wait too.
     ///
     /// A new process cannot know of earlier crashes, so the worker starts with a prefetch of 1, and
     /// replaces its consumer when a message arrives for the first time. Until then, it handles a
-    /// message alone after two failed deliveries. This guard
+    /// message alone after two failed deliveries. The new consumer needs a spare channel, or else
+    /// it starts only after the deadline of a call. This guard
     /// [has limits](crate::guide::batches#a-message-that-crashes-the-process), so **give the queue
     /// a dead-letter exchange**.
     ///
@@ -398,9 +403,13 @@ impl Worker {
         };
         let prepared = prepared?;
 
-        let (collector, mut callers) = batching.start(handler, prepared.failures.clone());
+        let (collector, callers) = batching.start(handler, prepared.failures.clone());
         let task = move |delivery| collector.task(delivery);
-        let result = prepared.consume(Acks::InBatches, task, stop).await;
+        let mut consuming = Box::pin(prepared.consume(Acks::InBatches, task, stop));
+        // Declared last, the callers are dropped first. Otherwise they would take the drop of this
+        // future for a stop, and begin a call.
+        let mut callers = callers;
+        let result = consuming.as_mut().await;
         // As after `run`, the handler and all that it owns are dropped by now.
         callers.shutdown().await;
         result

@@ -13,6 +13,7 @@ use tracing::Level;
 use super::database::*;
 use super::simulated::*;
 use crate::consuming::queue::{Seen, number, sorted};
+use crate::support::until;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Failure {
@@ -148,12 +149,46 @@ async fn a_stop_waits_for_one_call_that_hangs_and_not_for_its_halves() {
 
 #[tokio::test(start_paused = true)]
 async fn a_failure_before_the_stop_does_not_keep_the_last_batch_from_being_handled() {
-    let stage = Simulated::new(Classic).await;
+    for kind in KINDS {
+        let stage = Simulated::new(kind).await;
+        stage.fill(0..15);
+        let worker = stage.worker().retries(0, SECOND);
+        let step = async |batch| {
+            refuse(&batch, 0)?;
+            sleep(10 * SECOND).await;
+            Ok(())
+        };
+        let (database, running) = Database::serve(worker, 10, Duration::MAX, step).await;
+        // The bad message is found, and the other parts of its batch are yet to be handled.
+        sleep(5 * SECOND).await;
+        running.stop().await;
+        assert_eq!(database.rows.all(), all_but(&[0], 15));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_reports_the_messages_of_a_stream_that_it_cannot_park() {
+    let stage = Simulated::new(Stream).await;
     stage.fill(0..15);
-    let worker = stage.worker().retries(0, SECOND);
+    let worker = stage.worker().dead_letter_failures();
     let step = async |batch| refuse(&batch, 3);
-    let (database, running) = Database::serve(worker, 10, Duration::MAX, step).await;
-    sleep(10 * SECOND).await;
+    let (database, running) = Database::serve(worker, 20, Duration::MAX, step).await;
+    sleep(SECOND).await;
     running.stop().await;
-    assert_eq!(database.rows.all(), all_but(&[3], 15));
+    assert_eq!(database.sizes(), [15]);
+    assert_eq!(stage.client.metrics().losses, 15);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dropping_a_worker_begins_no_call_and_reports_no_loss() {
+    for kind in [Classic, Stream].repeat(20) {
+        let stage = Simulated::new(kind).await;
+        stage.fill(0..30);
+        let (database, running) = Database::serve(stage.worker(), 50, Duration::MAX, succeed).await;
+        until("the deliveries", || stage.client.metrics().unacked == 30).await;
+        running.abort().await;
+        until("the end", || stage.client.metrics().unacked == 0).await;
+        assert!(database.sizes().is_empty(), "{kind:?}");
+        assert_eq!(stage.client.metrics().losses, 0, "{kind:?}");
+    }
 }

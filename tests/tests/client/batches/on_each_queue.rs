@@ -112,7 +112,8 @@ async fn only_the_bad_message_is_parked(stage: Stage) {
     .await;
 }
 
-/// The first batch fails, and the stop comes during the call for its first half.
+/// The first batch fails, and the stop comes during the call for its first half. The second half
+/// then fails too.
 async fn a_stop_gives_back_what_is_behind_a_failure(stage: Stage) {
     on_each_queue(stage, 200, async |filled| {
         let (open, gate) = watch::channel(false);
@@ -131,7 +132,7 @@ async fn a_stop_gives_back_what_is_behind_a_failure(stage: Stage) {
         open.send_replace(true);
         stopping.await;
 
-        assert_eq!(database.sizes(), [100, 50]);
+        assert_eq!(database.sizes(), [100, 50, 50]);
         assert_eq!(database.rows.all(), Vec::from_iter(0..50));
         let parked = if filled.kind == Stream { 50..200 } else { 0..0 };
         assert_eq!(filled.parked().await, Vec::from_iter(parked));

@@ -177,6 +177,14 @@ impl Received {
         settle_span(&self.message, self.queue(), operation(verdict))
     }
 
+    /// Whether a requeue counts as a failure, and is one of the hundreds that the stop of a worker
+    /// for batches can make. Only behind a single active consumer does their order matter more.
+    fn is_requeued_with_batch(&self) -> bool {
+        self.source.feed.acks == Acks::InBatches
+            && self.source.broker.counts_requeues
+            && !self.client.topology.facts(self.queue()).single_active
+    }
+
     /// Returns whether the verdict was sent.
     pub(super) fn send(&self, verdict: Verdict) -> bool {
         let Received {
@@ -192,7 +200,9 @@ impl Received {
             Verdict::Ack | Verdict::Reject => source.consume.prefetch == 1,
             // Otherwise the message would come back unread, and count against its delivery limit a second time. For a
             // message that has not failed yet, the order matters more.
-            Verdict::Requeue | Verdict::RequeueAsFailed => message.delivery_count() > 0,
+            Verdict::Requeue | Verdict::RequeueAsFailed => {
+                message.delivery_count() > 0 || self.is_requeued_with_batch()
+            }
         };
         if cancels_first {
             source.stop_unless_current();

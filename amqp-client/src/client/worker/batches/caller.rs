@@ -23,28 +23,17 @@ pub(super) struct Caller {
     pub(super) batching: Batching,
     pub(super) handler: Handler,
     pub(super) failures: Arc<Failures>,
-    /// Of a call for the present batch, or for any batch since the stop.
-    pub(super) last_failure: Option<Failed>,
+    /// Once this is set, the caller makes no more calls. To go on could take the time limit twice for
+    /// each message, and later batches would overtake those that have gone back to the queue.
+    pub(super) failure_after_stop: Option<Failed>,
 }
 
 impl Caller {
     pub(super) async fn run(mut self) {
         while let Some(mut batch) = self.collect().await {
-            let alone = batch.pop_if(|entry| entry.goes_alone);
-            // The earliest part is at the end.
-            let mut parts = vec![Vec::from_iter(alone), batch];
-            while let Some(part) = parts.pop() {
-                let mut unhandled = self.handle(part).await;
-                if !unhandled.is_empty() {
-                    let later = unhandled.split_off(unhandled.len() / 2);
-                    parts.extend([later, unhandled]);
-                }
-            }
-
-            // After a stop, later batches must not overtake one that has gone back to the queue.
-            if !self.failures.is_stopping() {
-                self.last_failure = None;
-            }
+            let alone = batch.pop_if(|entry| entry.delivery.goes_alone());
+            self.handle(batch).await;
+            self.handle(Vec::from_iter(alone)).await;
         }
     }
 
@@ -65,7 +54,7 @@ impl Caller {
 
         let mut batch = vec![first];
         while batch.len() < size.into()
-            && let Some(last) = batch.last().filter(|last| !last.goes_alone)
+            && let Some(last) = batch.last().filter(|last| !last.delivery.goes_alone())
         {
             let entry = tokio::select! {
                 biased;
@@ -79,40 +68,48 @@ impl Caller {
         Some(batch)
     }
 
-    /// Makes one call for a part of a batch. Returns the messages that need another call.
-    async fn handle(&mut self, mut part: Vec<Entry>) -> Vec<Entry> {
-        if let Some(first) = part.first() {
-            yield_for_heartbeats(&first.delivery).await;
-        }
-        part.retain(|entry| entry.delivery.is_outstanding());
-        if part.is_empty() {
-            return part;
-        }
-        // To go on after a stop could take the time limit twice for each message.
-        if let Some(failed) = &self.last_failure
-            && self.failures.is_stopping()
-        {
-            part.into_iter().for_each(|entry| entry.give_up(failed));
-            return Vec::new();
-        }
+    /// Calls the handler for a batch, and for each half of each part that fails.
+    async fn handle(&mut self, batch: Vec<Entry>) {
+        let mut has_warned = false;
+        // The earliest part is at the end.
+        let mut parts = vec![batch];
+        while let Some(mut part) = parts.pop() {
+            if let Some(first) = part.first() {
+                yield_for_heartbeats(&first.delivery).await;
+            }
+            drop_settled(&mut part);
+            if part.is_empty() {
+                continue;
+            }
+            if let Some(failed) = &self.failure_after_stop {
+                part.into_iter().for_each(|entry| entry.give_up(failed));
+                continue;
+            }
 
-        let Err(failed) = self.call(&part).await else {
-            part.into_iter().for_each(|entry| entry.end(Ok(())));
-            return Vec::new();
-        };
-        if part.len() == 1 {
-            part.remove(0).end(Err(failed.clone()));
-        } else if self.last_failure.is_none() {
-            tracing::warn!(
-                error = ?failed.with_causes,
-                queue = ?self.failures.queue,
-                messages = part.len(),
-                "a batch was not handled"
-            );
+            let Err(failed) = self.call(&part).await else {
+                part.into_iter().for_each(|entry| entry.end(Ok(())));
+                continue;
+            };
+            if self.failures.is_stopping() {
+                self.failure_after_stop = Some(failed.clone());
+            }
+            if part.len() == 1 {
+                part.remove(0).end(Err(failed));
+                continue;
+            }
+
+            if !std::mem::replace(&mut has_warned, true) {
+                self.warn(&failed, part.len());
+            }
+            drop_settled(&mut part);
+            let later = part.split_off(part.len() / 2);
+            parts.extend([later, part]);
         }
-        self.last_failure = Some(failed);
-        part.retain(|entry| entry.delivery.is_outstanding());
-        part
+    }
+
+    fn warn(&self, failed: &Failed, messages: usize) {
+        let error = &failed.with_causes;
+        tracing::warn!(?error, queue = ?self.failures.queue, messages, "a batch was not handled");
     }
 
     async fn call(&self, part: &[Entry]) -> Result<(), Failed> {
@@ -136,5 +133,13 @@ impl Caller {
             span.follows_from(&entry.span);
         }
         span
+    }
+}
+
+/// Drops the messages that the handler has settled, or that the broker has taken back.
+fn drop_settled(part: &mut Vec<Entry>) {
+    for entry in part.extract_if(.., |entry| !entry.delivery.is_outstanding()) {
+        // After a consumer timeout, the broker may still wait for a settlement.
+        entry.delivery.give_up();
     }
 }

@@ -9,12 +9,11 @@ use tracing::Span;
 use crate::client::consume::delivery::Delivery;
 use crate::client::worker::failure::Failed;
 
-/// Dropping an entry leaves its message to the broker, unless the message is settled.
+/// Dropping an entry ends the task of its message, which then settles nothing.
 pub(super) struct Entry {
     pub(super) delivery: Arc<Delivery>,
     pub(super) span: Span,
     pub(super) added: Instant,
-    pub(super) goes_alone: bool,
     result: oneshot::Sender<Result<(), Failed>>,
 }
 
@@ -24,7 +23,6 @@ impl Entry {
     pub(super) fn new(delivery: Arc<Delivery>, span: Span) -> (Entry, Receipt) {
         let (result, receiver) = oneshot::channel();
         let entry = Entry {
-            goes_alone: delivery.goes_alone(),
             delivery,
             span,
             added: Instant::now(),
@@ -41,20 +39,18 @@ impl Entry {
     /// Leaves the message to the next worker. That worker would not get a stream's message, so such
     /// a message fails instead, and the stop parks it.
     pub(super) fn give_up(self, failed: &Failed) {
-        if self.delivery.offset_in_stream().is_some() {
-            self.end(Err(failed.clone()));
+        match self.delivery.offset_in_stream() {
+            Some(_) => self.end(Err(failed.clone())),
+            None => self.delivery.give_up(),
         }
     }
 }
 
 impl Receipt {
-    /// Await this inside the span of the message, which a failure marks.
-    pub(super) async fn result(self, delivery: &Delivery) -> Result<(), Failed> {
-        let Ok(result) = self.0.await else {
-            // After this, the ack for the success sends nothing.
-            delivery.give_up();
-            return Ok(());
-        };
-        result.inspect_err(|failed| delivery.record_failure(failed.kind))
+    /// Returns `None` if the entry was dropped. Await this inside the span of the message, which a
+    /// failure marks.
+    pub(super) async fn result(self, delivery: &Delivery) -> Option<Result<(), Failed>> {
+        let result = self.0.await.ok()?;
+        Some(result.inspect_err(|failed| delivery.record_failure(failed.kind)))
     }
 }
