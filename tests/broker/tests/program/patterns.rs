@@ -179,19 +179,15 @@ async fn the_program_warns_of_a_policy_that_it_skips() {
 /// patterns. So 2^40 steps are reached between 5,900 and 6,000 names. The matches visit few of
 /// those states, and take seconds.
 #[tokio::test]
-async fn the_limit_on_all_names_counts_steps() {
-    let file = |count| {
-        let policies =
-            [1, 2].map(|priority| policy(&priority.to_string(), "([a-z]{300}){300}", priority));
-        let queues = (0..count).map(|number| json!({"name": format!("{number:0>255}")}));
-        json!({"policies": policies, "queues": Vec::from_iter(queues)}).to_string()
-    };
-    let start = |count| Broker::builder().definitions(file(count)).unwrap().start();
+async fn the_limit_on_all_names_lets_a_quick_file_load() {
+    let policies =
+        [1, 2].map(|priority| policy(&priority.to_string(), "([a-z]{300}){300}", priority));
+    let queues = (0..6000).map(|number| json!({"name": format!("{number:0>255}")}));
+    let file = json!({"policies": policies, "queues": Vec::from_iter(queues)}).to_string();
 
-    start(5900).await.unwrap();
-    let error = start(6000).await.unwrap_err().downcast().ok();
-    assert_eq!(error, Some(DefinitionsError::MatchingTooSlow));
-    assert_eq!(Export::read(file(6000)).err(), error);
+    let builder = Broker::builder().definitions(&file).unwrap();
+    builder.start().await.unwrap();
+    assert_eq!(Export::read(&file).unwrap().queues.len(), 6000);
 }
 
 #[test]

@@ -122,7 +122,7 @@ impl Export {
         reader.add_policies(file.policies);
         // Queues depend on policies and default types. All else keeps the order of the file.
         file.items.sort_by_key(|item| item.step.rank() > 0);
-        reader.export.limit_matching(&file.items)?;
+        reader.export.limit_matching(&file.items, file.work)?;
         for item in file.items {
             reader.add(item);
         }
@@ -131,8 +131,11 @@ impl Export {
 
     /// A caller may ask [`policies_matching`](Self::policies_matching) about each queue and
     /// exchange, so the limit covers every pattern for every name.
-    fn limit_matching(&self, items: &[Item]) -> Result<(), DefinitionsError> {
-        let mut work = MatchingWork::default();
+    fn limit_matching(
+        &self,
+        items: &[Item],
+        mut work: MatchingWork,
+    ) -> Result<(), DefinitionsError> {
         for Item { host, step, .. } in items {
             let name = match step {
                 Step::Queue { declare, .. } => &declare.queue,
@@ -142,7 +145,11 @@ impl Export {
             let mut matcher = Matcher::new(name.as_bytes());
             let patterns = self.patterns.get(host).map_or(&[][..], Vec::as_slice);
             for pattern in patterns.iter().filter_map(|entry| entry.pattern.as_ref()) {
-                matcher.count(pattern);
+                // Only a match that runs shows how long it takes.
+                match work.deadline {
+                    None => matcher.count(pattern),
+                    Some(_) => _ = matcher.test(pattern),
+                }
             }
             work.add(matcher.steps() + patterns.len() as u64)?;
         }
@@ -304,5 +311,33 @@ impl ExportReader {
                 }
                 Table::EMPTY
             })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use super::super::super::pattern::FILE_STEPS_MAX;
+    use super::*;
+
+    #[test]
+    fn the_clock_counts_only_after_the_steps() {
+        let export = Export::read(
+            br#"{"policies": [{"name": "p", "pattern": "", "definition": {"max-length": 1}}]}"#,
+        )
+        .unwrap();
+        let exchange = Item {
+            host: "/".to_owned(),
+            label: String::new(),
+            step: Step::Exchange(exchange::Declare::default()),
+        };
+        let items = [exchange];
+        let too_slow = Err(DefinitionsError::MatchingTooSlow);
+        for (steps, result) in [(0, Ok(())), (FILE_STEPS_MAX, too_slow)] {
+            let deadline = Some(Instant::now());
+            let work = MatchingWork { steps, deadline };
+            assert_eq!(export.limit_matching(&items, work), result);
+        }
     }
 }

@@ -8,6 +8,7 @@ mod topology;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::time::{Duration, Instant};
 
 use amqp_codec::{Table, exchange, queue, short};
 
@@ -179,16 +180,29 @@ impl Definitions {
     }
 }
 
-/// The steps of matching the policies against all names of the definitions.
+/// Limits the matching of the policies against all names of the definitions.
+///
+/// A file within the limit on steps loads on any machine. Steps are an upper bound that a quick
+/// file can exceed too, so the work beyond them still gets some time.
 #[derive(Clone, Default)]
-struct MatchingWork(u64);
+struct MatchingWork {
+    steps: u64,
+    /// Is set when the steps are used up.
+    deadline: Option<Instant>,
+}
 
 impl MatchingWork {
+    const GRACE: Duration = Duration::from_secs(60);
+
     fn add(&mut self, steps: u64) -> Result<(), DefinitionsError> {
-        self.0 = self.0.saturating_add(steps);
-        match self.0 {
-            ..=FILE_STEPS_MAX => Ok(()),
-            _ => Err(DefinitionsError::MatchingTooSlow),
+        self.steps = self.steps.saturating_add(steps);
+        if self.steps <= FILE_STEPS_MAX {
+            return Ok(());
+        }
+        let now = Instant::now();
+        match now < *self.deadline.get_or_insert(now + Self::GRACE) {
+            true => Ok(()),
+            false => Err(DefinitionsError::MatchingTooSlow),
         }
     }
 }
