@@ -9,8 +9,9 @@ use crate::compare::{Class, Kind};
 // The remedies that tried and read changes share.
 
 /// A stricter limit wins, wherever it is set. RabbitMQ 3 refuses -1 in a policy.
-pub(super) const LIFT_LIMIT: &str = "set \"delivery-limit\": -1 in the policy of these queues on \
-    RabbitMQ 4, and give them no other limit";
+pub(super) const LIFT_LIMIT: &str = "set \"delivery-limit\": -1 in the policy that these queues \
+    have on RabbitMQ 4, unless classic queues share it, and remove any limit from their arguments \
+    and operator policy";
 pub(super) const SPLIT_BINDING: &str = "replace the binding by others with at most two # each";
 
 /// One cause, and all that follows from it.

@@ -19,10 +19,11 @@ impl Reading<'_> {
 
         let [old_rules, new_rules] = self.sides.rules();
         let [old_queues, new_queues] = &self.disposals;
-        // If the router runs out of steps, the new side must be the one that is left open.
-        let router = Router::new(self.export);
-        let old = Routes::new(old_queues, &router);
-        let new = Routes::new(new_queues, &router);
+        // Each side has its own limit on steps.
+        let old_router = Router::new(self.export);
+        let new_router = Router::new(self.export);
+        let old = Routes::new(old_queues, &old_router);
+        let new = Routes::new(new_queues, &new_router);
 
         let names = Names::new(self.export);
         for (id @ (host, name), loss) in &new.losses {
@@ -42,21 +43,52 @@ impl Reading<'_> {
                 continue;
             };
 
-            let before = match old_queues.get(id).and_then(|queue| queue.delivery_limit) {
-                None => "no delivery limit".to_owned(),
-                Some(limit) if was_lost => format!("dropped after {}", deliveries(limit)),
-                Some(limit) => format!("dead-lettered after {}", deliveries(limit)),
-            };
-            let route = names.of(route.join(" -> "), host);
-            let when = format!("Failing a message again and again, on the route {route}");
+            let old_limit = old_queues.get(id).and_then(|queue| queue.delivery_limit);
+            let before = before(old_limit, was_lost);
+            let when = failing_on(&names.of(route.join(" -> "), host));
             let name = names.of(name, host);
             self.findings
                 .add(finding, Text { when, before, now }, Some(&name));
         }
 
+        for (id @ (host, name), route) in &new.stuck {
+            let limit = new_queues.get(id).and_then(|queue| queue.delivery_limit);
+            if let Some(limit) = limit.filter(|_| !old.stuck.contains_key(id)) {
+                let old_limit = old_queues.get(id).and_then(|queue| queue.delivery_limit);
+                let text = Text {
+                    when: failing_on(&names.of(route.join(" -> "), host)),
+                    before: before(old_limit, old.losses.contains_key(id)),
+                    now: stuck(limit),
+                };
+                let name = names.of(name, host);
+                self.findings.add(Finding::StuckInCycle, text, Some(&name));
+            }
+        }
+
         let uncertain = new.uncertain.iter();
         uncertain.map(|(host, name)| names.of(name, host)).collect()
     }
+}
+
+fn failing_on(route: &str) -> String {
+    format!("Failing a message again and again, on the route {route}")
+}
+
+fn before(limit: Option<u64>, was_lost: bool) -> String {
+    match limit {
+        None => "no delivery limit".to_owned(),
+        Some(limit) if was_lost => format!("dropped after {}", deliveries(limit)),
+        Some(limit) => format!("dead-lettered after {}", deliveries(limit)),
+    }
+}
+
+/// 32 is the default of `dead_letter_worker_consumer_prefetch`.
+fn stuck(limit: u64) -> String {
+    format!(
+        "dead-lettered after {}, and then held where no consumer gets it; a queue that holds 32 \
+         such messages passes on no other dead letter",
+        deliveries(limit)
+    )
 }
 
 /// A finding, its route, and what happens now.

@@ -9,6 +9,7 @@ use crate::upgrade::change::{Case, Change, Evidence, LIFT_LIMIT, SPLIT_BINDING};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Finding {
     DeadLetterCycle,
+    StuckInCycle,
     InheritedDeliveryCount,
     UnroutableDeadLetters,
     Mirroring,
@@ -44,6 +45,7 @@ impl Finding {
         let named = |class, name: &str| Kind::new(class).with([name]);
         match self {
             Self::DeadLetterCycle => named(Class::Messages, "dead-letter-cycle"),
+            Self::StuckInCycle => named(Class::Messages, "stuck-in-cycle"),
             Self::InheritedDeliveryCount => named(Class::Messages, "inherited-delivery-count"),
             Self::UnroutableDeadLetters => named(Class::Messages, "unroutable-dead-letters"),
             Self::Mirroring => named(Class::Messages, "mirroring"),
@@ -64,6 +66,7 @@ impl Finding {
     fn title(&self) -> String {
         let title = match self {
             Self::DeadLetterCycle => "A message at its delivery limit is now dropped as a cycle",
+            Self::StuckInCycle => "A message at its delivery limit now gets stuck in a cycle",
             Self::InheritedDeliveryCount => {
                 "A dead letter keeps its delivery count, so its next queue drops it sooner"
             }
@@ -92,7 +95,7 @@ impl Finding {
 
     fn remedy(&self) -> String {
         let remedy = match self {
-            Self::DeadLetterCycle => {
+            Self::DeadLetterCycle | Self::StuckInCycle => {
                 &format!("{LIFT_LIMIT}; or dead-letter to a queue that sends nothing back")
             }
             Self::InheritedDeliveryCount => LIFT_LIMIT,

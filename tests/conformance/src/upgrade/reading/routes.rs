@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::routing::{Id, Key, Router};
-use crate::upgrade::rules::Series;
+use crate::upgrade::rules::{Series, Source};
 use crate::upgrade::side::Effective;
 
 /// A route is followed through so many queues.
@@ -38,6 +38,8 @@ pub(super) struct Arrival<'q> {
 #[derive(Default)]
 pub(super) struct Routes<'q> {
     pub(super) losses: BTreeMap<Id<'q>, Loss<'q>>,
+    /// The cycles in which at-least-once keeps a message from a queue with a delivery limit.
+    pub(super) stuck: BTreeMap<Id<'q>, Vec<&'q str>>,
     /// For each queue, the arrival with the most failures.
     pub(super) arrivals: BTreeMap<Id<'q>, Arrival<'q>>,
     /// The queues with a delivery limit whose dead letters could not be followed to their end.
@@ -51,6 +53,8 @@ struct Search<'s, 'q> {
     routes: &'s mut Routes<'q>,
     origin: Id<'q>,
     has_limit: bool,
+    /// Whether the path has a step that the message may never take.
+    is_guess: bool,
     path: Vec<&'q str>,
     seen: BTreeSet<(&'q str, Key<'q>)>,
 }
@@ -58,8 +62,14 @@ struct Search<'s, 'q> {
 impl Disposal {
     pub(super) fn new(rules: Series, queue: &Effective<'_>) -> Self {
         let text = |key| queue.settings.get(key)?.value.as_str();
+        let limit = rules.delivery_limit(queue.queue_type, &queue.settings);
+        // RabbitMQ 3 refuses a negative limit in a policy, which is a finding of its own.
+        let is_refused = queue.settings.get("delivery-limit").is_some_and(|setting| {
+            let is_negative = setting.value.as_i64().is_some_and(i64::is_negative);
+            setting.source == Source::Policy && is_negative
+        });
         Self {
-            delivery_limit: rules.delivery_limit(queue.queue_type, &queue.settings),
+            delivery_limit: limit.filter(|_| !is_refused),
             has_ttl: queue.settings.contains_key("message-ttl"),
             exchange: text("dead-letter-exchange").map(str::to_owned),
             routing_key: text("dead-letter-routing-key").map(str::to_owned),
@@ -84,11 +94,16 @@ impl<'q> Routes<'q> {
                 routes: &mut routes,
                 origin,
                 has_limit: queue.delivery_limit.is_some(),
+                is_guess: false,
                 path: vec![origin.1],
                 seen: BTreeSet::new(),
             };
             if queue.exchange.is_none() {
                 search.lose(|_| Loss::NoExchange);
+                continue;
+            }
+            // This is most likely a delay queue, in which no message fails.
+            if queue.has_ttl && queue.delivery_limit.is_none() {
                 continue;
             }
             for key in router.keys_in(origin) {
@@ -116,6 +131,8 @@ impl<'q> Search<'_, 'q> {
             self.lose(|path| Loss::NoRoute(path.to_vec()));
         }
 
+        let was_guess = self.is_guess;
+        self.is_guess |= routed.is_guess;
         for target in routed.queues {
             let is_cycle = self.path.contains(&target);
             self.path.push(target);
@@ -126,10 +143,14 @@ impl<'q> Search<'_, 'q> {
                 self.arrive(target, None);
                 if !queue.keeps_unrouted {
                     self.lose(|path| Loss::Cycle(path.to_vec()));
+                } else if self.has_limit && !self.is_guess {
+                    let entry = self.routes.stuck.entry(self.origin);
+                    entry.or_insert_with(|| self.path.clone());
                 }
             }
             self.path.pop();
         }
+        self.is_guess = was_guess;
     }
 
     fn enter(&mut self, name: &'q str, key: Key<'q>, failures: Option<u64>) {
@@ -159,7 +180,7 @@ impl<'q> Search<'_, 'q> {
     }
 
     fn lose(&mut self, loss: impl FnOnce(&[&'q str]) -> Loss<'q>) {
-        if self.has_limit {
+        if self.has_limit && !self.is_guess {
             let entry = self.routes.losses.entry(self.origin);
             entry.or_insert_with(|| loss(&self.path));
         }

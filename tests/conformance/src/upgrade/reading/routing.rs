@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use amqp_broker::{Export, ExportedBinding};
 use amqp_codec::routing::topic_matches;
@@ -29,6 +30,9 @@ pub(super) struct Routed<'e> {
     pub(super) queues: BTreeSet<&'e str>,
     /// Whether the export leaves open that no queue gets the message.
     pub(super) is_uncertain: bool,
+    /// Whether an exchange on the way decides by more than the key, so that some of `queues` may
+    /// never get such a message.
+    pub(super) is_guess: bool,
 }
 
 pub(super) struct Router<'e> {
@@ -137,6 +141,7 @@ impl<'e> Router<'e> {
             let Some(exchange) = exchange else { continue };
 
             let bindings = exchange.bindings_for(key);
+            routed.is_guess |= exchange.kind == Kind::Other && !bindings.is_empty();
             let is_certain = |binding: &&ExportedBinding| exchange.always_matches(binding, key);
             if !bindings.iter().any(is_certain) {
                 routed.is_uncertain |= !bindings.is_empty();
@@ -176,9 +181,8 @@ impl<'e> Exchange<'e> {
     /// Returns the keys that the binding can match.
     fn add(&mut self, binding: &'e ExportedBinding) -> Key<'e> {
         let text = &*binding.routing_key;
-        let has_wildcard = || text.split('.').any(|word| word == "*" || word == "#");
         let key = match self.kind {
-            Kind::Topic if has_wildcard() => Key::Matching(text),
+            Kind::Topic if has_wildcard(text) => Key::Matching(text),
             Kind::Direct | Kind::Topic => Key::Exact(text),
             Kind::Fanout | Kind::Other => Key::Matching("#"),
         };
@@ -196,7 +200,8 @@ impl<'e> Exchange<'e> {
         match key {
             Key::Exact(text) => found.extend(self.by_key.get(text).into_iter().flatten()),
             Key::Matching(pattern) => {
-                let entries = self.by_key.iter();
+                // A direct exchange takes a wildcard literally, and nobody publishes with one.
+                let entries = self.by_key.iter().filter(|(text, _)| !has_wildcard(text));
                 let matching = entries.filter(|(text, _)| topic_matches(pattern, text));
                 found.extend(matching.flat_map(|(_, bindings)| bindings));
             }
@@ -230,12 +235,30 @@ impl<'e> Exchange<'e> {
     }
 }
 
-/// Whether one key may match both topic patterns, judged by the words outside their `#`.
+fn has_wildcard(key: &str) -> bool {
+    key.split('.').any(|word| word == "*" || word == "#")
+}
+
+/// Whether one key may match both topic patterns, judged by their lengths and by the words
+/// outside their `#`.
 fn may_overlap(one: &str, other: &str) -> bool {
     fn agree<'w>(pairs: impl Iterator<Item = (&'w str, &'w str)>) -> bool {
         pairs
             .take_while(|pair| !matches!(pair, ("#", _) | (_, "#")))
             .all(|(one, other)| one == other || one == "*" || other == "*")
     }
-    agree(one.split('.').zip(other.split('.'))) && agree(one.rsplit('.').zip(other.rsplit('.')))
+    let [one_words, other_words] = [one, other].map(word_counts);
+    one_words.start() <= other_words.end()
+        && other_words.start() <= one_words.end()
+        && agree(one.split('.').zip(other.split('.')))
+        && agree(one.rsplit('.').zip(other.rsplit('.')))
+}
+
+/// How many words a key can have that matches this topic pattern.
+fn word_counts(pattern: &str) -> RangeInclusive<usize> {
+    let fixed = pattern.split('.').filter(|word| *word != "#").count();
+    match pattern.split('.').any(|word| word == "#") {
+        true => fixed..=usize::MAX,
+        false => fixed..=fixed,
+    }
 }

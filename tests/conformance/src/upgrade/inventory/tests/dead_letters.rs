@@ -1,6 +1,7 @@
 use super::*;
 
 const CYCLE: &str = "messages:dead-letter-cycle jobs";
+const STUCK: &str = "messages:stuck-in-cycle jobs";
 const INHERITED: &str = "messages:inherited-delivery-count dead";
 const UNROUTABLE: &str = "messages:unroutable-dead-letters jobs";
 const OPEN: &str = "open: jobs";
@@ -48,7 +49,7 @@ fn a_route_is_judged_as_a_whole() {
     let inherited_jobs = "messages:inherited-delivery-count jobs";
 
     #[rustfmt::skip]
-    let rows: [(_, &[_], &[_], &[_]); 15] = [
+    let rows: [(_, &[_], &[_], &[_]); 17] = [
         // The queues; the changes from 3.13 to 4.3, from 3.13 to 4.2, and from 4.0 to 4.3.
         (json!([jobs("dead"), dead()]), &[INHERITED], &[], &[INHERITED]),
         (json!([jobs("dead"), limited(1_000_000)]), &[], &[], &[]),
@@ -60,12 +61,14 @@ fn a_route_is_judged_as_a_whole() {
         (json!([jobs("wait"), waiting("wait", "jobs")]), &[CYCLE], &[CYCLE], &[inherited_jobs]),
         (json!([jobs("a"), waiting("a", "b"), waiting("b", "a")]), &[CYCLE], &[CYCLE], &[]),
         (json!([quorum("jobs", json!({"x-dead-letter-exchange": ""}))]), &[CYCLE], &[CYCLE], &[inherited_jobs]),
+        (json!([waiting("wait", "dead"), dead()]), &[], &[], &[]),
         // Only a consumer can reject a message out of this queue, and that is no cycle.
         (json!([jobs("dead"), {"name": "dead", "arguments": to("jobs")}]), &[], &[], &[]),
         (json!([jobs("gone")]), &[UNROUTABLE], &[UNROUTABLE], &[]),
         (json!([jobs("wait"), waiting("wait", "gone")]), &[UNROUTABLE], &[UNROUTABLE], &[]),
         (json!([quorum("jobs", with(to("gone"), "x-delivery-limit", 5))]), &[], &[], &[]),
-        (json!([quorum("jobs", at_least_once("gone")), quorum("own", at_least_once("own"))]), &[], &[], &[]),
+        (json!([quorum("jobs", at_least_once("gone"))]), &[], &[], &[]),
+        (json!([quorum("jobs", at_least_once("jobs"))]), &[STUCK], &[STUCK], &[]),
     ];
     for (queues, to_4_3, to_4_2, from_4_0) in rows {
         let judged = |old, new| judged(&json!({"queues": queues}), sides(old, new));
@@ -94,7 +97,7 @@ fn a_dead_letter_has_the_deliveries_that_its_count_leaves() {
 #[test]
 fn a_dead_letter_keeps_its_key_and_takes_the_bindings_of_the_export() {
     #[rustfmt::skip]
-    let rows: [(_, _, &[_], &[_]); 14] = [
+    let rows: [(_, _, &[_], &[_]); 18] = [
         // The key of jobs on amq.topic, the type of its dead letter exchange x, the bindings.
         ("a", "direct", &["x a dead"], &[INHERITED]),
         ("a", "direct", &["x b dead"], &[UNROUTABLE]),
@@ -104,7 +107,11 @@ fn a_dead_letter_keeps_its_key_and_takes_the_bindings_of_the_export() {
         ("a.#", "topic", &["x a.# dead", "x b.# removed"], &[INHERITED]),
         ("a.*", "topic", &["x *.b dead"], &[INHERITED, OPEN]),
         ("a.*", "direct", &["x a.b dead"], &[INHERITED, OPEN]),
+        ("a.*", "direct", &["x a.* dead"], &[UNROUTABLE]),
         ("a", "headers", &["x b dead"], &[INHERITED, OPEN]),
+        ("a", "headers", &["x b classic", "x c jobs"], &[OPEN]),
+        ("a.*", "topic", &["x a.* classic", "x a.*.* dead"], &[]),
+        ("a.*", "topic", &["x a.* classic", "x a.*.# dead"], &[INHERITED]),
         ("a", "direct", &["x a amq.fanout", "amq.fanout a x", "amq.fanout a dead"], &[INHERITED]),
         ("a", "direct", &["x a removed"], &[OPEN]),
         ("a", "direct", &["x a jobs"], &[CYCLE]),
@@ -140,6 +147,21 @@ fn a_route_that_is_too_long_is_left_open() {
     let chain = (0..1000).map(|number| waiting(&name(number), &name(number + 1)));
     let queues = Vec::from_iter(chain.chain([quorum("jobs", to("0"))]));
     assert_eq!(judged(&json!({"queues": queues}), upgrade()), [OPEN]);
+}
+
+#[test]
+fn a_limit_that_the_new_node_refuses_loses_nothing_on_a_route() {
+    let definitions = json!({
+        "policies": [policy("p", "^jobs$", 0, json!({"delivery-limit": -1}))],
+        "queues": [quorum("jobs", to("wait")), waiting("wait", "jobs")],
+    });
+    let found = judged(&definitions, sides(Series::V4_3, Series::V3_13));
+    assert!(!found.contains(&CYCLE.to_owned()), "{found:?}");
+    assert!(
+        found
+            .iter()
+            .any(|name| name.starts_with("answer:import-delivery-limit"))
+    );
 }
 
 #[test]
