@@ -66,6 +66,7 @@
 //! | A consumer ends, the broker cancels it, or you drop a call of `consume` or `get`. | requeues the unread messages |
 //! | You drop a [`TxDelivery`], or a delivery from [`Client::get`]. | requeues that message |
 //! | A worker stops while it holds a failed message, or a replay cannot move one. | requeues that message |
+//! | A call for a [batch](crate::guide::batches#stopping) fails after the stop of its worker. | requeues all messages that the worker holds |
 //! | The prefetch limit changes, or the client ends a [stall](crate::guide::losses#a-slow-consumer-without-a-prefetch-limit). | replaces the consumer, which can requeue messages |
 //! | A single active consumer hands over its queue, or a consumer ends with unread messages that seem to come from a stream. | closes the channel |
 //! | A commit or rollback times out, a buffer overflows with `Overflow::CloseChannel`, or `recover` is called on a channel that reads a stream. | closes the channel |

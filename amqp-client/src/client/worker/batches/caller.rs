@@ -23,8 +23,8 @@ pub(super) struct Caller {
     pub(super) batching: Batching,
     pub(super) handler: Handler,
     pub(super) failures: Arc<Failures>,
-    /// Once this is set, the caller makes no more calls. To go on could take the time limit twice for
-    /// each message, and later batches would overtake those that have gone back to the queue.
+    /// Once this is set, the caller makes no more calls. To go on could take the time limit twice
+    /// for each message, and later batches would overtake those that have gone back to the queue.
     pub(super) failure_after_stop: Option<Failed>,
 }
 

@@ -39,7 +39,7 @@ impl RegexLibrary {
     /// The first construct that this library refuses, and the other one accepts.
     pub(crate) fn refused_construct(self, pattern: &str) -> Option<Construct> {
         let mut scanner = Scanner {
-            library: self,
+            asked: self,
             rest: pattern,
             group: Group::default(),
             outer_groups: Vec::new(),
@@ -66,7 +66,7 @@ impl fmt::Display for RegexLibrary {
 
 /// Reads a pattern that the other library accepts, so it does not look for other errors.
 struct Scanner<'p> {
-    library: RegexLibrary,
+    asked: RegexLibrary,
     rest: &'p str,
     group: Group,
     outer_groups: Vec<Group>,
@@ -120,7 +120,7 @@ impl<'p> Scanner<'p> {
         start: &str,
         meaning: &'static str,
     ) -> Result<(), Construct> {
-        if library != self.library {
+        if library != self.asked {
             return Ok(());
         }
         let text = start.strip_suffix(self.rest).unwrap_or(start).to_owned();
@@ -165,7 +165,7 @@ impl<'p> Scanner<'p> {
         if is_invalid {
             self.refuse(Pcre2, start, "plain text")?;
         }
-        match self.library {
+        match self.asked {
             Pcre => self.atom(1),
             Pcre2 => self.last_length = None,
         }
