@@ -19,15 +19,15 @@ impl Reading<'_> {
 
         let [old_rules, new_rules] = self.sides.rules();
         let [old_queues, new_queues] = &self.disposals;
-        // Each side has its own limit on steps.
-        let old_router = Router::new(self.export);
-        let new_router = Router::new(self.export);
-        let old = Routes::new(old_queues, &old_router);
-        let new = Routes::new(new_queues, &new_router);
+        let router = Router::new(self.export);
+        let old = Routes::new(old_queues, &router);
+        // The old side must not use up the steps of the new one.
+        router.renew_steps();
+        let new = Routes::new(new_queues, &router);
 
         let names = Names::new(self.export);
-        for (id @ (host, name), loss) in &new.losses {
-            let Some(limit) = new_queues.get(id).and_then(|queue| queue.delivery_limit) else {
+        for (id @ (host, name), queue) in new_queues {
+            let Some(limit) = queue.delivery_limit else {
                 continue;
             };
             let was_lost = old.losses.contains_key(id);
@@ -35,60 +35,32 @@ impl Reading<'_> {
                 was_lost && old_rules.limits_inherited_failures() && old.arrivals.contains_key(id);
             let inherits = new_rules.limits_inherited_failures() && !had_inherited;
 
-            let found = on_route(loss, limit).filter(|_| !was_lost).or_else(|| {
-                let arrival = new.arrivals.get(id).filter(|_| inherits)?;
-                inherited(arrival, limit)
+            let lost = new.losses.get(id).and_then(|loss| {
+                on_route(loss, limit).filter(|_| !was_lost).or_else(|| {
+                    let arrival = new.arrivals.get(id).filter(|_| inherits)?;
+                    inherited(arrival, limit)
+                })
             });
-            let Some((finding, route, now)) = found else {
-                continue;
-            };
+            let new_cycle = new.stuck.get(id).filter(|_| !old.stuck.contains_key(id));
+            let stuck = new_cycle.map(|route| stuck(route, limit));
 
-            let old_limit = old_queues.get(id).and_then(|queue| queue.delivery_limit);
-            let before = before(old_limit, was_lost);
-            let when = failing_on(&names.of(route.join(" -> "), host));
-            let name = names.of(name, host);
-            self.findings
-                .add(finding, Text { when, before, now }, Some(&name));
-        }
-
-        for (id @ (host, name), route) in &new.stuck {
-            let limit = new_queues.get(id).and_then(|queue| queue.delivery_limit);
-            if let Some(limit) = limit.filter(|_| !old.stuck.contains_key(id)) {
-                let old_limit = old_queues.get(id).and_then(|queue| queue.delivery_limit);
-                let text = Text {
-                    when: failing_on(&names.of(route.join(" -> "), host)),
-                    before: before(old_limit, old.losses.contains_key(id)),
-                    now: stuck(limit),
+            for (finding, route, now) in lost.into_iter().chain(stuck) {
+                let before = match old_queues.get(id).and_then(|queue| queue.delivery_limit) {
+                    None => "no delivery limit".to_owned(),
+                    Some(limit) if was_lost => format!("dropped after {}", deliveries(limit)),
+                    Some(limit) => format!("dead-lettered after {}", deliveries(limit)),
                 };
+                let route = names.of(route.join(" -> "), host);
+                let when = format!("Failing a message again and again, on the route {route}");
                 let name = names.of(name, host);
-                self.findings.add(Finding::StuckInCycle, text, Some(&name));
+                self.findings
+                    .add(finding, Text { when, before, now }, Some(&name));
             }
         }
 
         let uncertain = new.uncertain.iter();
         uncertain.map(|(host, name)| names.of(name, host)).collect()
     }
-}
-
-fn failing_on(route: &str) -> String {
-    format!("Failing a message again and again, on the route {route}")
-}
-
-fn before(limit: Option<u64>, was_lost: bool) -> String {
-    match limit {
-        None => "no delivery limit".to_owned(),
-        Some(limit) if was_lost => format!("dropped after {}", deliveries(limit)),
-        Some(limit) => format!("dead-lettered after {}", deliveries(limit)),
-    }
-}
-
-/// 32 is the default of `dead_letter_worker_consumer_prefetch`.
-fn stuck(limit: u64) -> String {
-    format!(
-        "dead-lettered after {}, and then held where no consumer gets it; a queue that holds 32 \
-         such messages passes on no other dead letter",
-        deliveries(limit)
-    )
 }
 
 /// A finding, its route, and what happens now.
@@ -107,6 +79,16 @@ fn on_route<'r>(loss: &'r Loss<'_>, limit: u64) -> Option<Found<'r>> {
     let deliveries = deliveries(limit);
     let now = format!("dead-lettered after {deliveries}, and then dropped {end}");
     Some((finding, route, now))
+}
+
+/// 32 is the default of `dead_letter_worker_consumer_prefetch`.
+fn stuck<'r>(route: &'r [&'r str], limit: u64) -> Found<'r> {
+    let now = format!(
+        "dead-lettered after {}, and then held where no consumer gets it; a queue that holds 32 \
+         such messages passes on no other dead letter",
+        deliveries(limit)
+    );
+    (Finding::StuckInCycle, route, now)
 }
 
 /// As in the scenarios, a message that outlasts [`FAILURES_MAX`] deliveries counts as kept.

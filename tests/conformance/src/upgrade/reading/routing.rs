@@ -9,7 +9,7 @@ use amqp_codec::routing::topic_matches;
 
 use crate::upgrade::rules::choose_for_exchange;
 
-/// How many exchanges and bindings a router looks at, over all its calls.
+/// How many exchanges and bindings a router looks at, until its steps are renewed.
 const STEPS_MAX: usize = 20_000_000;
 const ALTERNATE: &str = "alternate-exchange";
 
@@ -156,6 +156,10 @@ impl<'e> Router<'e> {
             }
         }
         routed
+    }
+
+    pub(super) fn renew_steps(&self) {
+        self.steps_left.set(STEPS_MAX);
     }
 
     /// Returns whether so many steps were left.
