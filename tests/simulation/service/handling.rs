@@ -179,7 +179,8 @@ async fn handle(desk: Arc<Desk>, batch: Vec<Arc<Delivery>>) -> Result<(), Handle
     let stage = &desk.stage;
     let ids = Vec::from_iter(batch.iter().map(|delivery| id_of(delivery.body())));
     for (id, delivery) in ids.iter().zip(&batch) {
-        let (attempt, reader) = (delivery.attempt(), desk.reader);
+        let attempt = delivery.attempt();
+        let reader = desk.reader;
         stage.note(format_args!(
             "message {id}: attempt {attempt} by reader {reader}"
         ));

@@ -124,7 +124,8 @@ impl Plan {
         if self.dead_letters {
             worker = worker.dead_letter_failures();
         }
-        let (plan, database) = (self.clone(), database.clone());
+        let plan = self.clone();
+        let database = database.clone();
         let handle = move |batch| plan.clone().handle(database.clone(), batch);
         Running::spawn(|stop| worker.run_batches(self.size, self.wait, handle, stop)).await
     }

@@ -443,7 +443,8 @@ impl Player<'_> {
             return Ok(false);
         }
         let wanted = self.ask().await?.message_count.saturating_add(1);
-        let (client, last) = (&mut self.client, self.published);
+        let last = self.published;
+        let client = &mut self.client;
         client.publish(PUBLISHER, "", &self.queue, "probe").await?;
         let confirms = client.expect_confirms_after(PUBLISHER, last, last + 1);
         if confirms.await?.get(&(last + 1)) == Some(&Confirm::Nack) {
