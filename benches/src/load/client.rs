@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use amqp_client::client::Delivery;
+use amqp_client::client::{Batch, Delivery};
 use amqp_client::codec::ShortStr;
 use amqp_client::{Client, Confirm, Connection, Consume, Message, Publisher};
 
 use super::amqp_client::{self as bare, connect_options};
 use super::messages::standard;
+use super::publisher::in_batches;
 use super::publishing::{self, Pipeline, Publish};
 use super::{Failure, Meter, Options, Work};
 use crate::workload::{ATTEMPT_HEADER, CONTENT_TYPE, Contents, Ids, Kind};
@@ -34,12 +35,15 @@ pub async fn run(options: &'static Options, meter: &'static Meter) -> Result<(),
     let client = Client::connect(connect_options(options)?).await?;
     match options.work {
         Work::Confirmed | Work::Tasks | Work::InTurn => {
-            let orders = Orders {
+            let orders = Box::leak(Box::new(Orders {
                 publisher: client.publisher(),
                 messages: options.contents(),
                 own_ids: options.own_ids,
-            };
-            publishing::run(Box::leak(Box::new(orders)), options, meter).await?;
+            }));
+            match options.batch {
+                true => orders.publish_in_batches(options.window, meter).await?,
+                false => publishing::run(orders, options, meter).await?,
+            }
         }
         Work::Consume => {
             let consume = Consume::new(options.source()).prefetch(options.prefetch()?);
@@ -96,14 +100,33 @@ struct Orders {
     own_ids: bool,
 }
 
-impl Publish for Orders {
-    async fn publish(&self, number: u64) -> Result<(), Failure> {
+impl Orders {
+    /// Returns the routing key and the message of a number.
+    fn message(&self, number: u64) -> (&str, Message) {
         let (key, body) = self.messages.get(number);
         // The publisher adds an id if there is none, and makes the message persistent and mandatory.
         let mut message = Message::new(body).content_type(CONTENT_TYPE);
         if self.own_ids {
             message = message.message_id(Ids::of(number));
         }
+        (key, message)
+    }
+
+    async fn publish_in_batches(&self, size: usize, meter: &Meter) -> Result<(), Failure> {
+        let add = |batch: &mut Batch, number| {
+            let (key, message) = self.message(number);
+            batch.add("", key, message);
+        };
+        for numbers in meter.phases() {
+            in_batches(&self.publisher, size, numbers, add).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Publish for Orders {
+    async fn publish(&self, number: u64) -> Result<(), Failure> {
+        let (key, message) = self.message(number);
         self.publisher.publish("", key, message).await?;
         Ok(())
     }

@@ -56,7 +56,7 @@ pub struct Options {
     #[arg(long, default_value_t = 1)]
     pub ack_every: u64,
     /// Publish from as many futures as may be in flight, each of which awaits its own confirm. Only for a bare
-    /// channel of amqp-client.
+    /// channel of amqp-client, and for bunny-rs, which then also keeps each body.
     #[arg(long)]
     pub futures: bool,
     /// Publish in a loop on a `ConfirmChannel`, in place of a `Publisher`. Only for `load-client`.
@@ -78,6 +78,9 @@ pub struct Options {
     /// Keep the order through retries. Only for the `Publisher`.
     #[arg(long)]
     pub ordered: bool,
+    /// Publish one window after another, each as a `Batch`. Only for the `Publisher`.
+    #[arg(long)]
+    pub batch: bool,
     /// Run as the body of `#[tokio::main]` does, with a `tracing` subscriber at INFO, instead of on one thread.
     #[cfg(feature = "service")]
     #[arg(long)]

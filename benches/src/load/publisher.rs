@@ -2,9 +2,11 @@
 
 use std::fmt::Display;
 use std::future::poll_fn;
+use std::ops::Range;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use amqp_client::client::Batch;
 use amqp_client::{Client, Message, Publisher};
 use futures_util::future::{MaybeDone, maybe_done};
 use metrics_exporter_prometheus::PrometheusBuilder;
@@ -34,13 +36,40 @@ pub async fn run(options: &Options, meter: &Meter) -> Result<(), Failure> {
     publisher.publish("", "first", Message::new("")).await?;
     let mut messages = Messages::new(options.message, options.messages())?;
     for numbers in meter.phases() {
-        let publish = || {
-            let (key, message) = messages.next_for_publisher();
-            publisher.publish("", key, message)
-        };
-        in_flight(options.window, numbers.end - numbers.start, publish).await?;
+        if options.batch {
+            let add = |batch: &mut Batch, _| {
+                let (key, message) = messages.next_for_publisher();
+                batch.add("", key, message);
+            };
+            in_batches(&publisher, options.window, numbers, add).await?;
+        } else {
+            let publish = || {
+                let (key, message) = messages.next_for_publisher();
+                publisher.publish("", key, message)
+            };
+            in_flight(options.window, numbers.end - numbers.start, publish).await?;
+        }
     }
     Ok(client.close().await?)
+}
+
+/// Finishes one batch of `size` messages after another. `add` adds the message of a number.
+pub(super) async fn in_batches(
+    publisher: &Publisher,
+    size: usize,
+    mut numbers: Range<u64>,
+    mut add: impl FnMut(&mut Batch, u64),
+) -> Result<(), Failure> {
+    while !numbers.is_empty() {
+        let mut batch = publisher.batch();
+        for number in numbers.by_ref().take(size) {
+            add(&mut batch, number);
+        }
+        for outcome in batch.finish().await {
+            outcome?;
+        }
+    }
+    Ok(())
 }
 
 /// Awaits this many futures. Starts each when the one before it by a window has ended. Allocates nothing for each.

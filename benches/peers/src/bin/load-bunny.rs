@@ -39,9 +39,9 @@ async fn confirmed(
     let orders: &Orders = Box::leak(Box::new(Orders {
         channel: Mutex::new(channel),
         messages: options.contents(),
-        keeps_bodies: options.keep_bodies,
+        keeps_bodies: options.keep_bodies || options.futures,
     }));
-    if options.work == Work::Confirmed {
+    if options.work == Work::Confirmed && !options.futures {
         // One task takes the lock once.
         let mut channel = orders.channel.lock().await;
         let mut pipeline = publishing::Pipeline::new(options, meter);
