@@ -448,6 +448,7 @@ impl Default for ByteStr<'_> {
 }
 
 impl PartialEq for ByteStr<'_> {
+    #[inline]
     fn eq(&self, other: &Self) -> bool {
         self.as_bytes() == other.as_bytes()
     }

@@ -90,11 +90,12 @@ const ACKS: [(u64, Limits); 2] = [
 /// The ways to use `Publisher`: a name, an argument of the load program, the limit for the
 /// instructions as a multiple of those on a channel, and the allocations that it may add. The count
 /// on a channel varies by 5 % from run to run.
-const PUBLISHERS: [(&str, Option<&str>, f64, f64); 4] = [
+const PUBLISHERS: [(&str, Option<&str>, f64, f64); 5] = [
     ("the same through `Publisher`", None, 1.26, 0.05),
     ("the same, with metrics", Some("--metrics"), 1.42, 0.05),
-    ("the same, waiting for room", Some("--waiting"), 2.7, 3.2),
+    ("the same, waiting for room", Some("--waiting"), 2.45, 2.2),
     ("the same, ordered", Some("--ordered"), 3.1, 3.2),
+    ("the same, in batches", Some("--batch"), 2.75, 2.2),
 ];
 
 /// The cost of a message.

@@ -116,31 +116,34 @@ async fn publishes_that_have_waited_handle_their_nacks_in_one_poll() {
     assert_eq!(client.metrics().retries, 50);
 }
 
-/// The caller has a runtime of its own, and the client's stands still once the message is sent.
+/// The caller has a runtime of its own, and the client's stands still once the message is sent. Each
+/// has its own clock, so the message can also go out after the caller's timer has fired.
 #[test]
 fn a_publish_that_has_waited_fails_on_time_while_the_connection_cannot_run() {
     let runtime = || {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         builder.enable_time().start_paused(true).build().unwrap()
     };
-    let (of_client, of_caller) = (runtime(), runtime());
-    let (client, mut peer, _servers) = of_client.block_on(connected());
-    let publisher = client.publisher().deadline(Duration::from_secs(600));
-    let publish =
-        of_caller.spawn(async move { publisher.publish("", "work", message("tea")).await });
-    let began = of_caller.block_on(async {
-        sleep(Duration::from_secs(1)).await;
-        Instant::now()
-    });
-    of_client.block_on(async {
-        peer.open_confirm_channel().await;
-        peer.expect_publish().await;
-    });
-    of_caller.block_on(async {
-        let ended = tokio::time::timeout(Duration::from_secs(900), publish).await;
-        assert!(ended.expect("no end").unwrap().is_err());
-        assert_eq!(began.elapsed().as_secs(), 599);
-    });
+    for (sent_after, fails_after) in [(1, 599), (700, 0)] {
+        let (of_client, of_caller) = (runtime(), runtime());
+        let (client, mut peer, _servers) = of_client.block_on(connected());
+        let publisher = client.publisher().deadline(Duration::from_secs(600));
+        let publish =
+            of_caller.spawn(async move { publisher.publish("", "work", message("tea")).await });
+        let began = of_caller.block_on(async {
+            sleep(Duration::from_secs(sent_after)).await;
+            Instant::now()
+        });
+        of_client.block_on(async {
+            peer.open_confirm_channel().await;
+            peer.expect_publish().await;
+        });
+        of_caller.block_on(async {
+            let ended = tokio::time::timeout(Duration::from_secs(900), publish).await;
+            assert!(ended.expect("no end").unwrap().is_err());
+            assert_eq!(began.elapsed().as_secs(), fails_after);
+        });
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -27,6 +27,23 @@ use crate::outcome::Outcome;
 /// The channel and the result of an attempt that did not go through the queue.
 type DirectAttempt = (Opened<Lease>, Result<Outcome, NotSent>);
 
+/// What is left to do for a publish that the fast path has not ended.
+enum Rest<'p> {
+    /// The publish waits in the queue for its first attempt.
+    Queued(Ticket<'p>),
+    /// The publish has failed, or needs another attempt.
+    Failed(Boxed<'p, Ending>),
+}
+
+impl<'p> Rest<'p> {
+    fn into_ending(self) -> Boxed<'p, Ending> {
+        match self {
+            Rest::Queued(mut ticket) => Box::pin(async move { ticket.result().await }),
+            Rest::Failed(ending) => ending,
+        }
+    }
+}
+
 impl Publisher {
     /// Publishes a message, and waits until a queue has it.
     ///
@@ -89,7 +106,7 @@ impl Publisher {
             let record = PublishRecord::new(&self.client.recorder, unsent.publication());
             let number: u64 = self.queue.next_number();
             // The block keeps its variables out of the future.
-            let rest: Boxed<'_, Ending> = {
+            let mut rest = {
                 let first: Option<DirectAttempt> =
                     match self.cached_channel(unsent.publication(), &invalid) {
                         // This is the fast path. Nearly every publish is acked at the first attempt.
@@ -104,12 +121,17 @@ impl Publisher {
                     };
                 self.finish(&mut unsent, invalid, number, record.began(), first)
             };
-            let ending: Ending = rest.await;
+            if let Rest::Queued(ticket) = &mut rest
+                && ticket.is_acked().await
+            {
+                return record.end(id, Ok(()));
+            }
+            let ending: Ending = rest.into_ending().await;
             record.end(id, ending.map_err(|failure| *failure))
         }
     }
 
-    /// Takes a publish to its end if the fast path has not. A sent message comes back with its
+    /// Takes over a publish that the fast path has not ended. A sent message comes back with its
     /// outcome, and any other is still in `unsent`.
     fn finish(
         &self,
@@ -118,7 +140,7 @@ impl Publisher {
         number: u64,
         began: Instant,
         first: Option<DirectAttempt>,
-    ) -> Boxed<'_, Ending> {
+    ) -> Rest<'_> {
         let sent: Option<Publication> = match &first {
             Some((_, Ok(outcome))) => outcome.clone().into_publication(),
             Some((_, Err(_))) | None => None,
@@ -145,13 +167,13 @@ impl Publisher {
             },
         });
         match next {
-            Some(Next::End(result)) => Box::pin(ready(publish.end(result))),
-            Some(Next::SendAgain) => {
-                Box::pin(async move { Ticket::for_retry(self, publish).await?.result().await })
-            }
+            Some(Next::End(result)) => Rest::Failed(Box::pin(ready(publish.end(result)))),
+            Some(Next::SendAgain) => Rest::Failed(Box::pin(async move {
+                Ticket::for_retry(self, publish).await?.result().await
+            })),
             None => match Ticket::if_valid(self, publish, invalid) {
-                Ok(ticket) => ticket.into_result(),
-                Err(failure) => Box::pin(ready(Err(failure))),
+                Ok(ticket) => Rest::Queued(ticket),
+                Err(failure) => Rest::Failed(Box::pin(ready(Err(failure)))),
             },
         }
     }

@@ -97,6 +97,7 @@ impl Options {
 
     /// Returns a key that is the same for the publishes that share a channel, and wait for it in
     /// the same way. The names come from the program, so the hash need not resist an attack.
+    #[inline]
     pub(super) fn channel_key(&self, exchange: &ShortStr<'_>) -> u64 {
         let ConfirmOptions {
             max_in_flight,

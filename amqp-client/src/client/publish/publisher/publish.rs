@@ -75,6 +75,7 @@ impl AttemptChannel {
 }
 
 impl Publish {
+    #[inline]
     pub(super) fn new(
         client: &Arc<PublishState>,
         options: &Arc<Options>,
@@ -130,6 +131,7 @@ impl Publish {
     }
 
     /// Returns the shared channel for the first attempt, if that need not wait for anything.
+    #[inline]
     pub(super) fn ready_channel(&self) -> Option<AttemptChannel> {
         if self.options.own_lane.is_some() || !self.is_first_attempt() {
             return None;

@@ -9,10 +9,10 @@
 //! future that is not polled would hold up all the others.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use amqp_codec::ShortStr;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tracing::Span;
@@ -29,18 +29,15 @@ use crate::message::Publication;
 use crate::mutex::Mutex;
 
 /// Names a lane. `channel` is the [key](Options::channel_key) of a shared channel.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum LaneKey {
     /// The publishes for a shared channel.
     Shared { channel: u64 },
     /// Those that wait for the same slow queues, and must not hold up the others of the exchange.
     /// Later ones for these queues follow while the lane exists.
     Queues { channel: u64, queues: u64 },
-    /// The same for a routing key that is in quarantine.
-    Destination {
-        channel: u64,
-        routing_key: ShortStr<'static>,
-    },
+    /// The same for a routing key that is in quarantine. `routing_key` is its hash.
+    Destination { channel: u64, routing_key: u64 },
     /// Those that may have closed a channel or a connection. Several lanes search at the same time.
     Isolated { channel: u64, part: u64 },
     /// All publishes of an ordered publisher or a batch.
@@ -105,10 +102,10 @@ impl LaneKey {
     }
 
     fn destination(channel: u64, publication: &Publication) -> LaneKey {
-        let routing_key: ShortStr<'static> = publication.routing_key.clone();
+        let hasher = BuildHasherDefault::<DefaultHasher>::new();
         LaneKey::Destination {
             channel,
-            routing_key,
+            routing_key: hasher.hash_one(&publication.routing_key),
         }
     }
 }
@@ -141,10 +138,12 @@ impl Queue {
             || self.has_slow_queues(channel)
     }
 
+    #[inline]
     fn has_destination(&self, channel: u64, publication: &Publication) -> bool {
         self.has_branches() && self.has_lane(&LaneKey::destination(channel, publication))
     }
 
+    #[inline]
     fn has_slow_queues(&self, channel: u64) -> bool {
         let key = |queues: u64| LaneKey::Queues { channel, queues };
         let is_there = || {
@@ -166,6 +165,7 @@ impl Queue {
     }
 
     /// Returns the lane to which the first publish of `current` has to move, if any.
+    #[inline]
     pub(super) fn other_lane(&self, current: &LaneKey, publish: &Publish) -> Option<LaneKey> {
         let LaneKey::Shared { channel } = *current else {
             return None;
@@ -196,7 +196,7 @@ impl Queue {
             return None;
         }
         let mut new_task = None;
-        let lane: &mut Running = lanes.entry(key.clone()).or_insert_with(|| {
+        let lane: &mut Running = lanes.entry(*key).or_insert_with(|| {
             let lane = Running {
                 waiting: Lane::new(),
                 changed: Arc::default(),

@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use tokio::sync::Notify;
-use tokio::time::Instant;
 
 use super::publish::{AttemptChannel, Ending, Publish};
 use crate::api::Confirm;
@@ -32,9 +31,26 @@ pub(super) enum Reply {
 #[derive(Default)]
 pub(super) struct Mailbox {
     /// Wakers can run user code, so they are cloned, woken and dropped outside of the lock.
-    contents: Mutex<(Option<Reply>, Option<Waker>)>,
+    contents: Mutex<Contents>,
     is_abandoned: AtomicBool,
     abandoned: Notify,
+}
+
+#[derive(Default)]
+struct Contents {
+    reply: Option<Reply>,
+    waker: Option<Waker>,
+    wake_at: WakeAt,
+}
+
+/// When the caller is woken if its message is sent on a shared channel.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(super) enum WakeAt {
+    /// When the confirm comes. The caller has a timer for its deadline.
+    #[default]
+    Outcome,
+    /// At once, because that timer has fired already.
+    Reply,
 }
 
 /// The task's end, which has the publish. It replies exactly once, at the latest when it is dropped.
@@ -45,17 +61,18 @@ pub(super) struct Entrusted {
 }
 
 impl Mailbox {
-    pub(super) fn poll_reply(&self, cx: &Context<'_>) -> Poll<Reply> {
+    pub(super) fn poll_reply(&self, cx: &Context<'_>, wake_at: WakeAt) -> Poll<Reply> {
         let mut waker: Option<Waker> = Some(cx.waker().clone());
-        let (reply, stored) = &mut *self.contents.lock();
-        std::mem::swap(stored, &mut waker);
-        reply.take().map_or(Poll::Pending, Poll::Ready)
+        let mut contents = self.contents.lock();
+        std::mem::swap(&mut contents.waker, &mut waker);
+        contents.wake_at = wake_at;
+        contents.reply.take().map_or(Poll::Pending, Poll::Ready)
     }
 
     /// Keeps a reply for the next poll. Unlike a new reply, this does not wake the caller: a
     /// `FuturesUnordered` would then yield to the runtime after every second publish.
     pub(super) fn put_back(&self, reply: Reply) {
-        self.contents.lock().0 = Some(reply);
+        self.contents.lock().reply = Some(reply);
     }
 
     /// Tells the task that nobody waits for the reply any more.
@@ -75,7 +92,10 @@ impl Mailbox {
     }
 
     fn put(&self, reply: Reply) {
-        let (_, waker) = std::mem::replace(&mut *self.contents.lock(), (Some(reply), None));
+        let mut contents = self.contents.lock();
+        contents.reply = Some(reply);
+        let waker = contents.waker.take();
+        drop(contents);
         waker.into_iter().for_each(Waker::wake);
     }
 }
@@ -100,13 +120,13 @@ impl Entrusted {
 
     /// Gives the caller its confirm, and leaves it to the confirm to wake the caller. A second wake
     /// would be a fifth of the CPU time of a large publish to a full socket.
+    #[inline]
     pub(super) fn hand_over(self, channel: AttemptChannel, confirm: Confirm) {
-        let waker: Option<Waker> = self.mailbox.contents.lock().1.take();
-        // After the deadline, the caller's timer has fired already.
-        let due: Option<Waker> = match Instant::now() < self.attempts.until {
-            true => waker.and_then(|waker| confirm.wake_at_outcome(waker)),
-            false => waker,
+        let waker = {
+            let Contents { waker, wake_at, .. } = &mut *self.mailbox.contents.lock();
+            waker.take_if(|_| *wake_at == WakeAt::Outcome)
         };
+        let due = waker.and_then(|waker| confirm.wake_at_outcome(waker));
         self.reply(|publish| Reply::Sent(publish, channel, confirm));
         due.into_iter().for_each(Waker::wake);
     }

@@ -12,9 +12,8 @@ use tracing::Span;
 use super::Publisher;
 use super::publish::{Ending, Publish};
 use super::queue::{Entry, LaneKey};
-use super::reply::{Entrusted, Mailbox, Reply};
+use super::reply::{Entrusted, Mailbox, Reply, WakeAt};
 use super::task::enqueue;
-use crate::boxed::Boxed;
 use crate::client::publish::attempts::Next;
 use crate::client::publish::deadline::before;
 use crate::client::publish::decision::Neighbours;
@@ -35,6 +34,7 @@ pub(super) struct Ticket<'p> {
 
 impl<'p> Ticket<'p> {
     /// Adds a new publish of `publisher` to the queue at once.
+    #[inline]
     pub(super) fn if_valid(
         publisher: &'p Publisher,
         publish: Box<Publish>,
@@ -53,7 +53,7 @@ impl<'p> Ticket<'p> {
             publisher,
             number: publish.number,
             until: publish.attempts.until,
-            key: key.clone(),
+            key,
             mailbox: Arc::default(),
             has_reply: false,
         };
@@ -78,33 +78,22 @@ impl<'p> Ticket<'p> {
         Ok(Ticket::new(publisher, publish))
     }
 
-    /// Like [`result`](Self::result), for a publish that has had no attempt. Most of a burst that
-    /// exceeds the outgoing buffer waits in a shared lane and is then acked, which needs much less.
-    pub(super) fn into_result(mut self) -> Boxed<'p, Ending> {
+    /// Returns whether the first attempt has ended the publish with an ack. If not,
+    /// [`result`](Self::result) goes on. Most of a burst that exceeds the outgoing buffer waits in
+    /// a shared lane and is then acked, which does not need the large future of `result`.
+    pub(super) async fn is_acked(&mut self) -> bool {
         if !matches!(self.key, LaneKey::Shared { .. }) {
-            return Box::pin(async move { self.result().await });
+            return false;
         }
-        Box::pin(async move {
-            let is_acked: bool = {
-                let mut timer: Pin<&mut Option<Sleep>> = pin!(None);
-                poll_fn(|cx| self.poll_ack(timer.as_mut(), cx)).await
-            };
-            match is_acked {
-                true => Ok(()),
-                false => Box::pin(self.result()).await,
-            }
-        })
+        // With the caller's own timer, a sent message fails in time even if the connection's task
+        // cannot run. The task of the lane fails the other messages.
+        let mut timer = pin!(sleep_until(self.until));
+        poll_fn(|cx| self.poll_ack(timer.as_mut(), cx)).await
     }
 
-    /// Waits for the reply, and returns whether the publish has ended with an ack.
-    fn poll_ack(&mut self, mut timer: Pin<&mut Option<Sleep>>, cx: &mut Context<'_>) -> Poll<bool> {
-        let Poll::Ready(mut reply) = self.mailbox.poll_reply(cx) else {
-            if timer.is_none() {
-                timer.set(Some(sleep_until(self.until)));
-            }
-            // Only a sent message needs this wake. The task of the lane fails the others in time.
-            _ = timer.as_pin_mut().map(|timer| timer.poll(cx));
-            return Poll::Pending;
+    fn poll_ack(&mut self, timer: Pin<&mut Sleep>, cx: &mut Context<'_>) -> Poll<bool> {
+        let Poll::Ready(mut reply) = self.mailbox.poll_reply(cx, WakeAt::Outcome) else {
+            return timer.poll(cx).map(|()| false);
         };
         if let Reply::Sent(_, channel, confirm) = &mut reply
             // An ack may have to end a quarantine.
@@ -144,13 +133,14 @@ impl<'p> Ticket<'p> {
     }
 
     async fn reply(&mut self) -> Reply {
-        let mut wait = pin!(poll_fn(|cx| self.mailbox.poll_reply(cx)));
-        let reply: Reply = match before(self.until, wait.as_mut()).await {
+        let mailbox = &self.mailbox;
+        let wait = |wake_at| poll_fn(move |cx| mailbox.poll_reply(cx, wake_at));
+        let reply: Reply = match before(self.until, pin!(wait(WakeAt::Outcome))).await {
             Some(reply) => reply,
             None => {
                 self.expire();
                 // If the task has the publish, only it knows whether the message was sent.
-                wait.await
+                wait(WakeAt::Reply).await
             }
         };
         self.has_reply = true;

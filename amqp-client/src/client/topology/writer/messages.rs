@@ -43,6 +43,7 @@ impl Writer {
     }
 
     /// Whether a message waits for a queue that others of its exchange may not need.
+    #[inline]
     pub(in crate::client) fn awaits_queue(&self, publication: &Publication) -> bool {
         self.may_hold_messages.load(Ordering::Relaxed)
             && self.update(|plan, now| plan.awaits_queue(&Envelope::of(publication), now))
