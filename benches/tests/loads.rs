@@ -81,6 +81,22 @@ fn the_loop_on_a_channel_has_every_message_taken() {
 }
 
 #[test]
+fn batches_have_every_message_taken() {
+    for program in [
+        env!("CARGO_BIN_EXE_load-publisher"),
+        #[cfg(feature = "peers")]
+        env!("CARGO_BIN_EXE_load-client"),
+    ] {
+        let broker = NullBroker::start(Config::default()).unwrap();
+        let args = "confirmed --batch --window 300 --warm-up 30";
+        run(program, broker.address(), args, 2_000).unwrap();
+        // One more message opens the channel of `load-publisher`.
+        let opening = u64::from(program.ends_with("load-publisher"));
+        assert_eq!(broker.published(), 2_030 + opening, "{program}");
+    }
+}
+
+#[test]
 fn a_whole_life_has_no_warm_up() {
     let broker = NullBroker::start(Config::default()).unwrap();
     let life = run(SOCKET, broker.address(), "confirmed --whole-life", 100).unwrap();

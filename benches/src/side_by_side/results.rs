@@ -22,8 +22,10 @@ pub(super) const OUR_LOOP: &str = "amqp-client, a loop on a `ConfirmChannel`";
 pub(super) const OUR_BARE_LOOP: &str = "amqp-client, a loop with `without_message`";
 /// The peer that is cheapest at publishing from a task.
 pub(super) const BUNNY: &str = "bunny-rs";
-/// That peer, where its loop does the work of a `Publisher`.
+/// That peer, where its loop keeps each body until the confirm.
 pub(super) const BUNNY_KEEPING: &str = "bunny-rs, keeping each body";
+/// That peer, used like a `Publisher`: each message has a future, which keeps the body.
+pub(super) const BUNNY_FUTURES: &str = "bunny-rs, a future for each message";
 /// The program of `--beside`.
 pub(super) const OTHER_BUILD: &str = "amqp-client, the other build";
 
@@ -158,8 +160,14 @@ impl Row {
     /// Whether it is another project's, in its cheapest program.
     pub(super) fn is_peer(&self) -> bool {
         let is_baseline = self.client == SOCKET || self.client == Coder::Copy.name();
-        let is_variant =
-            [OUR_LOOP, OUR_BARE_LOOP, BUNNY_KEEPING, OTHER_BUILD].contains(&self.client.as_str());
+        let is_variant = [
+            OUR_LOOP,
+            OUR_BARE_LOOP,
+            BUNNY_KEEPING,
+            BUNNY_FUTURES,
+            OTHER_BUILD,
+        ]
+        .contains(&self.client.as_str());
         !self.is_ours() && !is_baseline && !is_variant
     }
 }

@@ -2,7 +2,9 @@
 
 use super::floors::Target;
 use super::lead::{self, Lead, Standing, Time};
-use super::results::{BUNNY_KEEPING, OTHER_BUILD, OUR_BARE_LOOP, OUR_LOOP, OURS, Row, SOCKET};
+use super::results::{
+    BUNNY, BUNNY_FUTURES, BUNNY_KEEPING, OTHER_BUILD, OUR_BARE_LOOP, OUR_LOOP, OURS, Row, SOCKET,
+};
 use super::spread::{Spread, grouped, short};
 
 /// A column: its title, and what stands in it.
@@ -115,7 +117,7 @@ pub(super) fn freeing_bodies(rows: &[Row]) -> String {
 
 /// A line for each work, with the programs that keep a body until its confirm.
 pub(super) fn keeping_bodies(rows: &[Row]) -> String {
-    let columns: [Column<'_, &[Row]>; 5] = [
+    let columns: [Column<'_, &[Row]>; 8] = [
         ("work", |rows| Some(rows[0].work.clone())),
         ("our `ConfirmChannel`, a loop", |rows| {
             cpu_time(rows, OUR_LOOP)
@@ -123,8 +125,15 @@ pub(super) fn keeping_bodies(rows: &[Row]) -> String {
         ("bunny-rs, a loop that keeps each body", |rows| {
             cpu_time(rows, BUNNY_KEEPING)
         }),
+        ("bunny-rs, a future for each message", |rows| {
+            cpu_time(rows, BUNNY_FUTURES)
+        }),
         ("our `Publisher`", |rows| cpu_time(rows, OURS)),
-        ("lead", |rows| cpu_lead(rows, BUNNY_KEEPING)),
+        ("lead over the plain loop", |rows| cpu_lead(rows, BUNNY)),
+        ("over the loop that keeps", |rows| {
+            cpu_lead(rows, BUNNY_KEEPING)
+        }),
+        ("over the futures", |rows| cpu_lead(rows, BUNNY_FUTURES)),
     ];
     render(&columns, &works_of(rows, BUNNY_KEEPING))
 }

@@ -135,8 +135,10 @@ fn page(part: Part, rounds: usize, rows: &[Row]) -> Vec<String> {
         );
         page.push(table::freeing_bodies(rows));
         page.push(
-            "Otherwise we keep a body until its confirm, so that it can be sent again. The lead \
-             below is that of `Publisher` over a loop of bunny-rs that also keeps each body."
+            "Otherwise we keep a body until its confirm, so that it can be sent again. The leads \
+             below are those of `Publisher` over three programs with bunny-rs: its plain loop, \
+             which frees each body; a loop that keeps each body; and one that also has a future \
+             for each message, as the program with `Publisher` does."
                 .into(),
         );
         page.push(table::keeping_bodies(rows));

@@ -57,10 +57,11 @@ const LAPIN: Client = Client::new("lapin", "load-lapin");
 const PEERS: [Client; 5] = [BUNNY, HOPF, CLOUDAMQP, AMQPRS, LAPIN];
 
 /// With the loop of bunny-rs and `Publisher`, these show both clients freeing and keeping bodies.
-const LIKE_FOR_LIKE: [Client; 3] = [
+const LIKE_FOR_LIKE: [Client; 4] = [
     CLIENT.variant(results::OUR_BARE_LOOP, "--without-message"),
     CLIENT.variant(results::OUR_LOOP, "--channel"),
     BUNNY.variant(results::BUNNY_KEEPING, "--keep-bodies"),
+    BUNNY.variant(results::BUNNY_FUTURES, "--futures"),
 ];
 
 /// The names of the clients in the main benchmark. Ours is the first.
