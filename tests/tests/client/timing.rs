@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use amqp_client::client::{Client, Subscription};
+use amqp_client::client::{Client, FailureReason, NotSentReason, Subscription};
 use amqp_client::codec::basic;
 use amqp_client::{Consume, Publication};
 use amqp_test_support::scripted::{poll_once, settle};
@@ -144,6 +144,24 @@ fn a_publish_that_has_waited_fails_on_time_while_the_connection_cannot_run() {
             assert_eq!(began.elapsed().as_secs(), fails_after);
         });
     }
+}
+
+/// The caller is on no runtime, so a timer would panic.
+#[test]
+fn a_publish_fails_at_once_after_the_runtime_of_the_client_has_ended() {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build()
+        .unwrap();
+    let (client, _peer, _servers) = runtime.block_on(connected());
+    drop(runtime);
+    let publisher = client.publisher();
+    let ended = publisher.publish("", "work", message("tea")).now_or_never();
+    let reason = ended.expect("no end").unwrap_err().reason;
+    assert!(
+        matches!(reason, FailureReason::NotSent(NotSentReason::ClientClosed)),
+        "{reason}"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -32,14 +32,14 @@ enum Rest<'p> {
     /// The publish waits in the queue for its first attempt.
     Queued(Ticket<'p>),
     /// The publish has failed, or needs another attempt.
-    Failed(Boxed<'p, Ending>),
+    Other(Boxed<'p, Ending>),
 }
 
 impl<'p> Rest<'p> {
     fn into_ending(self) -> Boxed<'p, Ending> {
         match self {
             Rest::Queued(mut ticket) => Box::pin(async move { ticket.result().await }),
-            Rest::Failed(ending) => ending,
+            Rest::Other(ending) => ending,
         }
     }
 }
@@ -167,13 +167,13 @@ impl Publisher {
             },
         });
         match next {
-            Some(Next::End(result)) => Rest::Failed(Box::pin(ready(publish.end(result)))),
-            Some(Next::SendAgain) => Rest::Failed(Box::pin(async move {
+            Some(Next::End(result)) => Rest::Other(Box::pin(ready(publish.end(result)))),
+            Some(Next::SendAgain) => Rest::Other(Box::pin(async move {
                 Ticket::for_retry(self, publish).await?.result().await
             })),
             None => match Ticket::if_valid(self, publish, invalid) {
                 Ok(ticket) => Rest::Queued(ticket),
-                Err(failure) => Rest::Failed(Box::pin(ready(Err(failure)))),
+                Err(failure) => Rest::Other(Box::pin(ready(Err(failure)))),
             },
         }
     }

@@ -85,15 +85,19 @@ impl<'p> Ticket<'p> {
         if !matches!(self.key, LaneKey::Shared { .. }) {
             return false;
         }
-        // With the caller's own timer, a sent message fails in time even if the connection's task
-        // cannot run. The task of the lane fails the other messages.
-        let mut timer = pin!(sleep_until(self.until));
+        let mut timer = pin!(None);
         poll_fn(|cx| self.poll_ack(timer.as_mut(), cx)).await
     }
 
-    fn poll_ack(&mut self, timer: Pin<&mut Sleep>, cx: &mut Context<'_>) -> Poll<bool> {
+    fn poll_ack(&mut self, mut timer: Pin<&mut Option<Sleep>>, cx: &mut Context<'_>) -> Poll<bool> {
         let Poll::Ready(mut reply) = self.mailbox.poll_reply(cx, WakeAt::Outcome) else {
-            return timer.poll(cx).map(|()| false);
+            // With the caller's own timer, a sent message fails in time even if the connection's
+            // task cannot run. The task of the lane fails the other messages.
+            if timer.is_none() {
+                timer.set(Some(sleep_until(self.until)));
+            }
+            let fired = timer.as_pin_mut().map(|timer| timer.poll(cx));
+            return fired.unwrap_or(Poll::Pending).map(|()| false);
         };
         if let Reply::Sent(_, channel, confirm) = &mut reply
             // An ack may have to end a quarantine.
