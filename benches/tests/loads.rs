@@ -93,6 +93,9 @@ fn batches_have_every_message_taken() {
         // One more message opens the channel of `load-publisher`.
         let opening = u64::from(program.ends_with("load-publisher"));
         assert_eq!(broker.published(), 2_030 + opening, "{program}");
+
+        let failure = run(program, broker.address(), "confirmed --batch --window 0", 1);
+        assert!(failure.unwrap_err().to_string().contains("at least 1"));
     }
 }
 

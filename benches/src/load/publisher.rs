@@ -60,6 +60,9 @@ pub(super) async fn in_batches(
     mut numbers: Range<u64>,
     mut add: impl FnMut(&mut Batch, u64),
 ) -> Result<(), Failure> {
+    if size == 0 {
+        return Err("a batch needs a window of at least 1".into());
+    }
     while !numbers.is_empty() {
         let mut batch = publisher.batch();
         for number in numbers.by_ref().take(size) {
