@@ -160,14 +160,14 @@ impl Row {
     /// Whether it is another project's, in its cheapest program.
     pub(super) fn is_peer(&self) -> bool {
         let is_baseline = self.client == SOCKET || self.client == Coder::Copy.name();
-        let is_variant = [
+        let variants = [
             OUR_LOOP,
             OUR_BARE_LOOP,
             BUNNY_KEEPING,
             BUNNY_FUTURES,
             OTHER_BUILD,
-        ]
-        .contains(&self.client.as_str());
+        ];
+        let is_variant = variants.contains(&self.client.as_str());
         !self.is_ours() && !is_baseline && !is_variant
     }
 }

@@ -125,7 +125,8 @@ fn a_publish_that_has_waited_fails_on_time_while_the_connection_cannot_run() {
         builder.enable_time().start_paused(true).build().unwrap()
     };
     for (sent_after, fails_after) in [(1, 599), (700, 0)] {
-        let (of_client, of_caller) = (runtime(), runtime());
+        let of_client = runtime();
+        let of_caller = runtime();
         let (client, mut peer, _servers) = of_client.block_on(connected());
         let publisher = client.publisher().deadline(Duration::from_secs(600));
         let publish =
