@@ -42,6 +42,7 @@ mod batches;
 mod chaos;
 mod cluster;
 mod consuming;
+mod delivery_limit;
 mod deployment;
 mod events;
 mod fault_table;

@@ -1,0 +1,5 @@
+//! The delivery limit of a quorum queue costs no good message, and the guard against it harms no
+//! ordinary program.
+
+mod backlog;
+mod ordinary;
