@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use amqp_codec::{MethodId, ShortStr};
 
+use super::acks::Acks;
 use super::delivery::{Delivery, Received};
 use super::ending;
-use super::feed::{Acks, Feed, Inlet, Source};
+use super::feed::{Feed, Inlet, Source};
 use super::state::ConsumeState;
 use super::stream::IsStream;
 use super::stream::position::Track;

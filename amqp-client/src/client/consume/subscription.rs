@@ -10,8 +10,9 @@ use amqp_codec::ShortStr;
 use futures_core::Stream;
 use tokio::time::timeout;
 
+use super::acks::Acks;
 use super::delivery::Delivery;
-use super::feed::{Acks, Feed};
+use super::feed::Feed;
 use super::life::{Cause, SubscriptionPhase, Trigger};
 use super::owner;
 use super::prefetch::PrefetchEvent;

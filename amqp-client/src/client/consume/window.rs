@@ -5,6 +5,7 @@
 
 use slab::Slab;
 
+use super::guard::Guard;
 use super::prefetch::{Prefetch, PrefetchEvent};
 
 /// Names a consumer of the subscription, from [`Window::add`] until [`Window::remove`].
@@ -14,6 +15,7 @@ pub(super) struct ConsumerKey(usize);
 #[derive(Debug, Default)]
 pub(super) struct Window {
     pub(super) prefetch: Prefetch,
+    pub(super) guard: Guard,
     /// How many consumers may be replaced because of messages that are too large. The channel of
     /// each stays open, or its messages would come again.
     pub(super) spare_channels: usize,
@@ -23,7 +25,7 @@ pub(super) struct Window {
     /// How many of `held` are from a failed commit, and wait for the next consumer. They do not
     /// count against the limit, because that consumer takes over only if the application reads on.
     pub(super) put_back: u64,
-    /// Whether the reader waits for `held` to fall.
+    /// Whether the reader waits for a settlement.
     is_awaited: bool,
 }
 
@@ -47,8 +49,6 @@ struct Tally {
     /// The highest delivery count among those that are too large.
     highest_too_large: Option<u64>,
     acked: u64,
-    /// The acks that speak for a higher limit near the delivery limit.
-    quick_acks: u64,
 }
 
 /// What the deliveries of a consumer are worth, in the order in which that can change.
@@ -65,6 +65,12 @@ enum Standing {
 }
 
 impl Window {
+    /// The prefetch limit for the next consumer, or 0 for none.
+    pub(super) fn limit(&self) -> u16 {
+        let limits = [self.prefetch.limit(), self.guard.prefetch()];
+        limits.into_iter().flatten().min().unwrap_or(0)
+    }
+
     /// Changes the limit of a running consumer. Returns the number of this change, counted from 1.
     pub(super) fn add_extra(&mut self, key: ConsumerKey, deliveries: i16) -> u64 {
         let tally: &mut Tally = &mut self.consumers[key.0];
@@ -85,16 +91,18 @@ impl Window {
     /// consumer.
     pub(super) fn ask_for_more(&mut self, key: ConsumerKey) -> bool {
         let tally: &Tally = &self.consumers[key.0];
-        let is_enough = |room: u64| tally.held < room && tally.quick_acks < room;
+        let is_enough = |room: u64| tally.held < room && self.guard.quick_acks() < room;
         if self.room(key).is_none_or(is_enough) || self.is_full(tally) {
             return false;
         }
         if tally.too_large > 0 {
             return self.may_keep_channel(key) && self.degrade(key, Standing::FullOfOversized);
         }
-        let before: u16 = self.prefetch.limit();
-        self.prefetch.note(PrefetchEvent::TooLow(tally.prefetch));
-        self.prefetch.limit() != before
+        let low = tally.prefetch;
+        let before = self.limit();
+        self.prefetch.note(PrefetchEvent::TooLow(low));
+        self.guard.prefetch_is_too_low(low);
+        self.limit() != before
     }
 
     // ----- consumers -----
@@ -174,11 +182,12 @@ impl Window {
         limit > 0 && held >= limit.saturating_add(current.extra).into()
     }
 
-    /// Counts one more delivery as held, unless the application holds as many as it has asked for.
+    /// Counts one more delivery as held, unless the application holds as many as it has asked for,
+    /// or as the guard allows.
     #[inline]
     pub(super) fn hold(&mut self, key: ConsumerKey) -> bool {
         let tally: &Tally = &self.consumers[key.0];
-        if self.is_full(tally) {
+        if self.is_full(tally) || !self.guard.admits_more() {
             self.is_awaited = true;
             return false;
         }
@@ -200,10 +209,6 @@ impl Window {
     #[inline]
     pub(super) fn count_ack(&mut self, key: ConsumerKey) {
         self.consumers[key.0].acked += 1;
-    }
-
-    pub(super) fn count_quick_ack(&mut self, key: ConsumerKey) {
-        self.consumers[key.0].quick_acks += 1;
     }
 
     /// Counts a delivery that was dropped unsettled. Returns whether the broker still waits for it.

@@ -35,6 +35,10 @@ impl DeliveryBatch {
         self.lock().pop_front()
     }
 
+    pub(crate) fn push_front(&self, delivery: Delivery) {
+        self.lock().push_front(delivery);
+    }
+
     #[inline]
     fn lock(&self) -> MutexGuard<'_, VecDeque<Delivery>> {
         self.0.deliveries.lock()
@@ -131,12 +135,19 @@ impl Buffer {
         self.buffered = 0;
     }
 
-    /// Drops each delivery whose tag is in `tags`, which must be sorted.
-    pub(super) fn remove_tags(&mut self, tags: &[u64]) {
-        for unread in [&mut self.queue, &mut *self.taken.lock()] {
-            unread.retain(|delivery| tags.binary_search(&delivery.tag().number()).is_err());
+    /// Removes the deliveries that `is_wanted` picks, and returns them in their order.
+    pub(super) fn take_if(
+        &mut self,
+        mut is_wanted: impl FnMut(&Delivery) -> bool,
+    ) -> Vec<Delivery> {
+        let mut wanted = Vec::new();
+        for unread in [&mut *self.taken.lock(), &mut self.queue] {
+            let (picked, rest): (VecDeque<_>, _) = unread.drain(..).partition(&mut is_wanted);
+            wanted.extend(picked);
+            *unread = rest;
         }
         self.buffered = self.queue.iter().map(buffered_size).sum();
+        wanted
     }
 
     pub(super) fn revoke(&self) {

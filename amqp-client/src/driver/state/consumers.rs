@@ -121,7 +121,8 @@ impl State {
             if !slot.buffer.needs_acks() {
                 continue;
             }
-            slot.buffer.remove_tags(tags);
+            slot.buffer
+                .take_if(|delivery| tags.binary_search(&delivery.tag().number()).is_ok());
             if slot.buffer.is_within_limits() {
                 self.unstall(consumer);
             }

@@ -110,10 +110,16 @@ async fn a_fast_reader_gets_its_prefetch_back(stage: Stage) {
     // With a limit of 2, one more cut would lose whatever is prefetched.
     for (limit, prefetched) in [(3, 8..=100), (2, 1..=1)] {
         let queue = Queue::with(stage, Quorum, |declare| declare.delivery_limit(limit)).await;
-        queue.fill(0..1000).await;
-        queue.proxy.keep(1 << 20);
         let client = queue.client_that_knows().await;
         let mut subscription = client.consume(queue.consume().prefetch(500)).await.unwrap();
+        // Before 4.3, the prefetch is 1 until a message has been read.
+        queue.fill(0..1).await;
+        ack(&mut subscription, 1).await;
+        client.flush().await.unwrap();
+        queue.proxy.keep(1 << 20);
+        queue.while_disconnected(async {}).await;
+        until("the reconnect", || client.metrics().reconnects == 1).await;
+        queue.fill(0..1000).await;
         fail_twice(&queue, &client, 1000, 500).await;
         let mut numbers = ack(&mut subscription, 50).await;
         let ready = 950 - prefetched.end()..=950 - prefetched.start();

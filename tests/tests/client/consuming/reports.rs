@@ -85,7 +85,7 @@ async fn unread_messages_near_the_delivery_limit_are_logged_on_v4_0() {
 
 /// A forwarded message keeps the count of its last queue, and a classic queue never changes it.
 #[tokio::test]
-async fn only_a_queue_that_may_have_a_delivery_limit_is_said_to_drop_messages() {
+async fn only_a_queue_that_may_have_a_delivery_limit_gets_a_warning() {
     let log = Log::of_this_thread(Level::WARN);
     let stage = Stage::in_memory(Version::V4_0).await;
     let check = async |kind, declare: Option<fn(QueueDeclare) -> QueueDeclare>| {
@@ -105,7 +105,7 @@ async fn only_a_queue_that_may_have_a_delivery_limit_is_said_to_drop_messages() 
             client.close().await.unwrap();
             losses += client.metrics().losses;
         }
-        queue.until_ready(if kind == Classic { 9 } else { 0 }).await;
+        queue.until_ready(9).await;
         (losses, log.count(&queue.name) > 0)
     };
     let reports = tokio::join!(
@@ -114,5 +114,5 @@ async fn only_a_queue_that_may_have_a_delivery_limit_is_said_to_drop_messages() 
         check(Quorum, Some(|same| same.queue_type(Classic).passive())),
         check(Quorum, None)
     );
-    assert_eq!(reports, ((0, false), (1, true), (1, true), (1, true)));
+    assert_eq!(reports, ((0, false), (0, false), (0, true), (0, true)));
 }

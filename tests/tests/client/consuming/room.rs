@@ -202,7 +202,9 @@ async fn an_overflow_that_a_consumer_hides_loses_no_result(stage: Stage) {
     let mut jobs = jobs(stage, &client, 2).await;
     assert!(fits([forward(&mut jobs, "", &out.name).await]).await);
     out.fill(9..11).await;
-    let _reader = client.consume(out.consume().prefetch(2)).await.unwrap();
+    let mut reader = client.consume(out.consume().prefetch(2)).await.unwrap();
+    // Before 4.3, the prefetch is 1 until a message has been read.
+    let _held = next(&mut reader).await;
     out.until_ready(9).await;
     assert!(!fits([forward(&mut jobs, "", &out.name).await]).await);
 }

@@ -78,9 +78,13 @@ impl Backlog {
 
     /// Fails the deliveries of the first messages so many times, as a lost connection does.
     pub(super) async fn fail(&self, messages: u16, times: u32) {
+        self.fail_in("work", messages, times).await;
+    }
+
+    pub(super) async fn fail_in(&self, queue: &str, messages: u16, times: u32) {
         for _ in 0..times {
             let channel = self.channel().await;
-            let consume = Consume::new("work").prefetch(messages);
+            let consume = Consume::new(queue).prefetch(messages);
             let mut consumer = channel.consume(consume).await.unwrap();
             let mut held = Vec::new();
             for _ in 0..messages {
@@ -92,7 +96,7 @@ impl Backlog {
     }
 
     pub(super) async fn client(&self, queue: Queue) -> Client {
-        let options = quick(ConnectOptions::new().connection_name("service"));
+        let options = quick(ConnectOptions::new());
         let client = connect(over_pipes(options, self.broker.clone())).await;
         if queue == Queue::Stated {
             let topology = Topology::new().queue(self.declare.clone());

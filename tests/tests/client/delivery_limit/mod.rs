@@ -2,4 +2,6 @@
 //! ordinary program.
 
 mod backlog;
+mod crashes;
+mod giving_back;
 mod ordinary;

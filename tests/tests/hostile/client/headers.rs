@@ -47,7 +47,8 @@ const NUMBERS: [&str; 6] = [
 ];
 
 /// The other headers that it reads, except `x-death`.
-const OTHERS: [&str; 10] = [
+const OTHERS: [&str; 11] = [
+    "x-saved-route",
     "x-error",
     "x-first-exchange",
     "x-first-routing-key",

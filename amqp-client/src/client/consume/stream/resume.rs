@@ -79,7 +79,7 @@ impl Bookmark {
             Some(Some("last")) => Some(StreamOffset::Last),
             Some(_) => None,
         };
-        let mut first: Consume = consume.clone().prefetch(feed.prefetch().limit());
+        let mut first: Consume = consume.clone().prefetch(feed.prefetch());
         let since = (Instant::now(), SystemTime::now());
         let mut start: Option<Start> = Start::of(offset);
         if let Some(named) = named {
@@ -152,7 +152,7 @@ impl Bookmark {
         &mut self,
         predecessor: Option<&Source>,
     ) -> Result<Arc<Source>, Error> {
-        let prefetch: u16 = self.feed.prefetch().limit();
+        let prefetch: u16 = self.feed.prefetch();
         let consume: Consume = self.feed.consume.clone().prefetch(prefetch);
         let inlet: Inlet = match predecessor {
             _ if self.is_stream() != IsStream::No => self.open_at_position(&consume).await?,
