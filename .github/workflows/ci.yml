@@ -62,13 +62,8 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          # scripts/breaking-changes needs the released commit.
+          # scripts/released-programs needs the released commit.
           fetch-depth: 0
-      - uses: actions/cache@v4
-        if: matrix.stage == 'compat'
-        with:
-          path: ~/.cache/amqp-client
-          key: tools-${{ hashFiles('scripts/breaking-changes') }}
       - run: git config --global --add safe.directory "$PWD"
       - run: rustup component add clippy rustfmt
       - uses: Swatinem/rust-cache@v2

@@ -261,7 +261,7 @@ fn a_header_beyond_the_clients_frame_max_is_sent_whole() {
 }
 
 #[test]
-#[expect(deprecated, reason = "released programs call it")]
+#[expect(deprecated, reason = "it is tested for as long as it exists")]
 fn room_can_be_reserved_for_a_later_delivery() {
     let mut session = Session::open();
     session.call(1, qos(1, false), basic::QosOk {});
