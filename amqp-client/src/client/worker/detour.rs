@@ -10,7 +10,8 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::existing::{self, Presence, SILENT_QUEUE_WAIT};
-use super::retry_queues::{parked_name, retry_queue};
+use super::parked_queue;
+use super::retry_queues::retry_queue;
 use crate::client::consume::delivery::Delivery;
 use crate::client::consume::state::ConsumeState;
 use crate::client::publish::failure::{FailureReason, PublishFailure, Published};
@@ -57,11 +58,13 @@ impl Detour {
         message: Message,
     ) -> Result<Published, PublishFailure> {
         let once: Publisher = publisher.clone().attempts(1);
-        let failure: PublishFailure =
-            match once.publish("", parked_name(&self.queue), message).await {
-                Ok(published) => return Ok(published),
-                Err(failure) => failure,
-            };
+        let failure: PublishFailure = match once
+            .publish("", parked_queue::name(&self.queue), message)
+            .await
+        {
+            Ok(published) => return Ok(published),
+            Err(failure) => failure,
+        };
         match &failure.reason {
             // RabbitMQ 3.10 returns a message for a queue that is down.
             FailureReason::Rejected | FailureReason::Unroutable { .. }
@@ -89,7 +92,7 @@ impl Detour {
         {
             return is_open;
         }
-        let parked: String = parked_name(&self.queue);
+        let parked: String = parked_queue::name(&self.queue);
         let answer = existing::check(client, QueueDeclare::new(&parked));
         if timeout(SILENT_QUEUE_WAIT, answer).await.is_ok() {
             return false;

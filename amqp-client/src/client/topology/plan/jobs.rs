@@ -126,6 +126,7 @@ impl Plan {
             &*step.item,
             named.and_then(|it| it.name.clone()),
         ) {
+            _ if step.uses_fallback => step.item.fallback().map_or(step.item.clone(), Arc::new),
             _ if !is_server_named => step.item.clone(),
             // The queue may still hold messages. Its name is reserved, so only a passive declaration is allowed.
             (Action::Declare, Item::Queue { local, .. }, Some(name))
