@@ -2,7 +2,7 @@
 
 use crate::random::Random;
 
-/// Leaves room for the longest suffix, such as `.retry.2`, in the 255 bytes of a name.
+/// Leaves room for the longest suffix, such as `.retry.101`, in the 255 bytes of a name.
 const LONGEST: usize = 245;
 
 const PHRASES: [&str; 12] = [

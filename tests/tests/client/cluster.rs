@@ -229,7 +229,7 @@ async fn a_retry_outlasts_the_outage_of_a_classic_queue_on_v4_0() {
         })
         .await;
         fail.send_replace(true);
-        let due = "{ok, #{machine := Machine}, _} = ra:member_overview({'%2F_q.retry', node()}), \
+        let due = "{ok, #{machine := Machine}, _} = ra:member_overview({'%2F_q.retry.101', node()}), \
                    maps:get(num_discard_checked_out, Machine)";
         wait::until("the retry", async || other.eval(due).await == "1").await;
         home.stop().await;

@@ -137,7 +137,7 @@ async fn tries_again_and_parks_what_fails_for_good() {
     assert_eq!(
         [
             broker.queue("work").ready(),
-            broker.queue("work.retry").ready()
+            broker.queue("work.retry.101").ready()
         ],
         [0, 0]
     );
@@ -160,7 +160,10 @@ fn failing(
 async fn keeps_a_message_until_the_next_queue_takes_it() {
     let (broker, client) = stage().await;
     // Each attempt declares the queue again and publishes twice.
-    let returned = broker.on_publish("work.retry").return_message().times(8);
+    let returned = broker
+        .on_publish("work.retry.101")
+        .return_message()
+        .times(8);
     let calls = Arc::new(AtomicUsize::new(0));
     let handle = failing("no".to_owned(), calls.clone());
     broker.queue("work").put("tea");
@@ -177,7 +180,10 @@ async fn keeps_a_message_until_the_next_queue_takes_it() {
 async fn gives_a_message_back_that_no_queue_takes_when_the_client_closes() {
     let (broker, _) = stage().await;
     let client = patient(&broker).await;
-    let returned = broker.on_publish("work.retry").return_message().always();
+    let returned = broker
+        .on_publish("work.retry.101")
+        .return_message()
+        .always();
     let handle = failing("no".to_owned(), Arc::default());
     broker.queue("work").put("tea");
     let (_stop, running) = run(&client, handle);
@@ -195,7 +201,7 @@ async fn declares_the_queues_again_if_somebody_deletes_them() {
     until("the consumer", || broker.queue("work").consumers() == 1).await;
     let operator = Connection::open(broker.url()).await.unwrap();
     let channel = operator.open_channel().await.unwrap();
-    for queue in ["work.retry", "work.parked"] {
+    for queue in ["work.retry.101", "work.parked"] {
         let delete = QueueDelete::new(queue);
         channel.queue_delete(delete).await.unwrap();
     }
@@ -283,7 +289,7 @@ async fn makes_no_copy_of_a_failed_message_that_comes_again() {
     drop(stop);
     soon("the worker", running).await.unwrap();
     let ready = |queue| broker.queue(queue).ready();
-    assert_eq!(["work.retry", "work"].map(ready), [0, 0]);
+    assert_eq!(["work.retry.101", "work"].map(ready), [0, 0]);
     assert_eq!(began.load(Ordering::SeqCst), 2);
 }
 
@@ -392,7 +398,7 @@ async fn declares_the_queues_again_for_a_message_without_room_for_the_error() {
     broker.queue("work.parked").delete();
     let sender = Connection::open(broker.url()).await.unwrap();
     let filling = "x".repeat(sender.negotiated().unwrap().frame_max as usize - 500);
-    let full = message("tea").header("big", filling).header("x-retries", 2);
+    let full = message("tea").header("big", filling);
     let full = full.header("x-error", "of an earlier attempt");
     client.publisher().publish("", "work", full).await.unwrap();
     until("the parking", || broker.queue("work.parked").ready() == 1).await;

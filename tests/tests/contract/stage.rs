@@ -200,11 +200,16 @@ impl Stage {
         join_all(clients.iter().map(Client::close)).await;
         let delete = async |name: String| {
             let connection = self.connection().await;
-            for suffix in ["", ".parked", ".retry", ".retry.1"] {
+            for suffix in ["", ".parked", ".retry.101", ".retry.102", ".retry.121"] {
                 // Some brokers close the channel if the queue does not exist.
                 let channel = connection.open_channel().await?;
                 let delete = QueueDelete::new(format!("{name}{suffix}"));
                 drop(channel.queue_delete(delete).await);
+            }
+            for number in [100, 101, 102, 121] {
+                let channel = connection.open_channel().await?;
+                let delete = ExchangeDelete::new(format!("{name}.retry.{number}"));
+                drop(channel.exchange_delete(delete).await);
             }
             if name.ends_with("-exchange") {
                 let channel = connection.open_channel().await?;

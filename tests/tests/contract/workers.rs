@@ -62,7 +62,7 @@ async fn run<T>(worker: Worker, script: impl AsyncFnOnce(&Handler) -> T) -> (Arc
 /// Closes the client, so that unacked messages show too.
 async fn assert_nothing_is_left(stage: &Stage, client: &Client, queue: &str) {
     client.close().await.unwrap();
-    for suffix in ["", ".retry", ".retry.1", ".parked"] {
+    for suffix in ["", ".retry.101", ".retry.102", ".parked"] {
         let queue = format!("{queue}{suffix}");
         assert_eq!(stage.drain(&queue).await, [""; 0], "in {queue}");
     }
@@ -174,7 +174,7 @@ pub(crate) async fn waiting_retries(stage: &Stage) -> Verdict {
     .await;
     client.close().await.unwrap();
     let mut left = stage.drain(&queue).await;
-    left.extend(stage.drain(&format!("{queue}.retry")).await);
+    left.extend(stage.drain(&format!("{queue}.retry.101")).await);
     left.retain(|it| it == "bad");
     assert_eq!(left, ["bad"; 8]);
     match handler.attempts("good").len() {

@@ -87,7 +87,7 @@ async fn retries_keep_the_true_route(stage: Stage) {
                 )
                 .await;
             let (running, routes) = failing(&queue, 2).await;
-            assert_eq!(routes.at_least(1).await, [route]);
+            assert_eq!(routes.at_least(3).await, [&*route; 3]);
             running.stop().await;
         }
     }
@@ -111,7 +111,7 @@ async fn a_settled_delivery_is_not_copied(stage: Stage) {
     .await;
     assert_eq!(sorted(calls.at_least(6).await), [0, 0, 1, 1, 2, 3]);
     running.stop().await;
-    for suffix in ["", ".retry", ".parked"] {
+    for suffix in ["", ".retry.101", ".parked"] {
         assert_eq!(queue.drain(suffix).await.len(), 0, "{suffix}");
     }
 }

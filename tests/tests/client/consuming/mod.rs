@@ -5,6 +5,7 @@ mod contract;
 mod dead_letters;
 mod ending;
 mod failures;
+mod forwarding;
 mod no_loss;
 mod positions;
 mod precautions;

@@ -1,4 +1,4 @@
-//! A retry has the name of its queue as its routing key, which a dead-letter exchange may drop.
+//! A retry keeps its routing key, so each kind of dead-letter exchange gets it.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -66,23 +66,12 @@ async fn reject_a_retry(of_others: Topology, own: Topology) -> (usize, usize) {
 }
 
 #[tokio::test]
-async fn a_worker_warns_once_if_its_topology_drops_a_retry() {
+async fn a_rejected_retry_reaches_each_kind_of_exchange() {
     let behind_fanout = queues()
         .exchange(ExchangeDeclare::new("dlx", Fanout))
         .exchange(ExchangeDeclare::new("inner", Direct))
         .binding(Binding::exchange("inner").to("dlx"))
         .binding(to_dead("inner", "order.new"));
-    for (name, own) in [
-        ("direct", bound(Direct, "order.new")),
-        ("topic", bound(Topic, "order.#")),
-        ("behind a fanout", behind_fanout),
-    ] {
-        assert_eq!(reject_a_retry(Topology::new(), own).await, (0, 1), "{name}");
-    }
-}
-
-#[tokio::test]
-async fn a_worker_does_not_warn_if_its_topology_keeps_a_retry() {
     let alternate = queues()
         .exchange(ExchangeDeclare::new("dlx", Direct).alternate_exchange("amq.fanout"))
         .binding(to_dead("dlx", "order.new"))
@@ -93,6 +82,9 @@ async fn a_worker_does_not_warn_if_its_topology_keeps_a_retry() {
     let own_key = bound(Direct, "order.new").queue(work().dead_letter_routing_key("order.new"));
     let both_keys = bound(Direct, "order.new").binding(to_dead("dlx", "work"));
     for (name, own) in [
+        ("direct", bound(Direct, "order.new")),
+        ("topic", bound(Topic, "order.#")),
+        ("behind a fanout", behind_fanout),
         ("all topics", bound(Topic, "#")),
         ("fanout", bound(Fanout, "order.new")),
         ("alternate", alternate),
@@ -102,26 +94,13 @@ async fn a_worker_does_not_warn_if_its_topology_keeps_a_retry() {
     ] {
         assert_eq!(reject_a_retry(Topology::new(), own).await, (1, 0), "{name}");
     }
-
-    // The client records only the first of these two bindings.
-    let partly_known = queues()
-        .exchange(ExchangeDeclare::new("dlx", Direct))
-        .binding(Binding::exchange("amq.fanout").to("dlx").key("order.new"))
-        .binding(to_dead("dlx", "work"));
-    let passive = partly_known.clone().passive();
-    assert_eq!(reject_a_retry(partly_known, passive).await, (1, 0));
 }
 
 #[tokio::test]
-async fn the_warning_cannot_see_what_others_declare() {
+async fn a_rejected_retry_reaches_an_exchange_that_others_declare() {
     let direct = bound(Direct, "order.new");
-    assert_eq!(reject_a_retry(direct.clone(), queues()).await, (0, 0));
+    assert_eq!(reject_a_retry(direct.clone(), queues()).await, (1, 0));
     let passive = direct.clone().passive();
-    assert_eq!(reject_a_retry(direct.clone(), passive).await, (0, 0));
-
-    let unbound = queues().exchange(ExchangeDeclare::new("dlx", Topic));
-    assert_eq!(reject_a_retry(bound(Topic, "#"), unbound).await, (1, 0));
-
-    // This warning is false.
-    assert_eq!(reject_a_retry(bound(Direct, "work"), direct).await, (1, 1));
+    assert_eq!(reject_a_retry(direct.clone(), passive).await, (1, 0));
+    assert_eq!(reject_a_retry(bound(Direct, "work"), direct).await, (1, 0));
 }

@@ -21,7 +21,7 @@ pub(super) fn typed(name: &str, kind: QueueType) -> QueueDeclare {
     QueueDeclare::new(name).durable().queue_type(kind)
 }
 
-async fn client_of(broker: &Arc<Broker>) -> Client {
+pub(super) async fn client_of(broker: &Arc<Broker>) -> Client {
     let options = ClientOptions::new(ConnectOptions::new());
     connect(over_pipes(options, broker.clone())).await
 }
@@ -102,7 +102,7 @@ async fn a_worker_that_stops_at_once_has_made_its_queues_even_on_a_slow_broker()
         loop {
             match server.receive(3 * SECOND).await {
                 Received::Method(channel, Method::QueueDeclare(declare))
-                    if declare.queue == "work.retry" =>
+                    if declare.queue == "work.retry.101" =>
                 {
                     slow = Some((channel, Method::QueueDeclare(declare)));
                 }
@@ -154,14 +154,14 @@ async fn a_worker_holds_a_message_if_a_detour_is_of_no_use_or_does_harm() {
 #[tokio::test(start_paused = true)]
 async fn a_worker_starts_while_its_retry_queue_is_down() {
     let (broker, client) = with_work(Quorum).await;
-    create(&broker, typed("work.retry", Classic)).await;
-    broker.queue("work.retry").make_unavailable();
+    create(&broker, typed("work.retry.101", Classic)).await;
+    broker.queue("work.retry.101").make_unavailable();
     let (running, seen) = start(client.worker("work").retries(1, SECOND)).await;
     fill(&broker, 99..101);
     sleep(100 * SECOND).await;
     assert_eq!(seen.at_least(0).await, [99, 100]);
     assert!(client.health().to_string().contains("retry queues"));
-    broker.queue("work.retry").make_available();
+    broker.queue("work.retry.101").make_available();
     sleep(40 * SECOND).await;
     assert_eq!(seen.at_least(0).await, [99, 100, 99]);
     assert_eq!(broker.queue("work.parked").ready(), 1);
@@ -172,24 +172,24 @@ async fn a_worker_starts_while_its_retry_queue_is_down() {
 #[tokio::test(start_paused = true)]
 async fn a_stop_gives_back_a_message_that_waits_for_its_retry_queue() {
     let (broker, client) = with_work(Quorum).await;
-    create(&broker, typed("work.retry", Classic)).await;
-    broker.queue("work.retry").make_unavailable();
+    create(&broker, typed("work.retry.101", Classic)).await;
+    broker.queue("work.retry.101").make_unavailable();
     let (running, seen) = start(client.worker("work")).await;
     fill(&broker, 0..1);
     seen.at_least(1).await;
     let stopped = running.stop();
     broker.queue("work").wait_for(1).await.unwrap();
-    broker.queue("work.retry").make_available();
+    broker.queue("work.retry.101").make_available();
     stopped.await;
-    let queues = ["work", "work.retry", "work.retry.1", "work.parked"];
+    let queues = ["work", "work.retry.101", "work.retry.121", "work.parked"];
     assert_eq!(queues.map(|name| broker.queue(name).ready()), [1, 0, 0, 0]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_declaration_that_fails_after_the_start_ends_the_worker() {
     let (broker, client) = with_work(Quorum).await;
-    create(&broker, typed("work.retry", Classic)).await;
-    broker.queue("work.retry").make_unavailable();
+    create(&broker, typed("work.retry.101", Classic)).await;
+    broker.queue("work.retry.101").make_unavailable();
     let owner = client_of(&broker).await;
     let locked = Topology::new().queue(QueueDeclare::new("work.parked").exclusive());
     owner.declare(locked).await.unwrap();
@@ -197,7 +197,7 @@ async fn a_declaration_that_fails_after_the_start_ends_the_worker() {
     let run = tokio::spawn(worker.run(|_| ready(Ok::<_, String>(())), pending()));
     sleep(2 * SECOND).await;
     assert_eq!(broker.queue("work").consumers(), 1);
-    broker.queue("work.retry").make_available();
+    broker.queue("work.retry.101").make_available();
     let error = soon("the end", run).await.unwrap().unwrap_err();
     assert!(error.to_string().contains("work.parked"), "{error}");
 }
@@ -236,7 +236,7 @@ async fn a_queue_that_got_another_type_stays_in_use_after_a_reconnect() {
     for (name, is_ready) in [
         ("work.parked", true),
         ("prices", true),
-        ("work.retry", false),
+        ("work.retry.101", false),
     ] {
         broker.queue(name).delete();
         create(&broker, typed(name, Quorum)).await;

@@ -1,6 +1,7 @@
 //! What an operator's policies and defaults do to the queues of workers and servers.
 
 use std::future::{pending, ready};
+use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_client::QueueType::Quorum;
@@ -45,17 +46,21 @@ impl Site {
         self.client.declare(queue).await.unwrap();
         let seen = Seen::default();
         let noted = seen.clone();
-        let running = Running::start(self.client.worker(name).retry_delays(delays), move |_| {
+        let handle = move |job: Arc<Delivery>| {
             noted.push(());
-            ready(Err("no price"))
-        });
+            ready(Err::<(), _>(match job.body() {
+                b"park" => HandlerError::permanent("no such item"),
+                _ => HandlerError::from("no price"),
+            }))
+        };
+        let worker = self.client.worker(name).retry_delays(delays);
+        let running = Running::spawn(|stop| worker.run(handle, stop));
         (running.await, seen)
     }
 
     /// Publishes one message that is to be retried, and one that is to be parked.
     async fn fail_twice(&self, name: &str) {
-        for retries in [0, 9] {
-            let job = message("tea").header("x-retries", retries);
+        for job in [message("retry"), message("park")] {
             let publisher = self.client.publisher();
             publisher.publish("", name, job).await.unwrap();
         }
@@ -80,7 +85,8 @@ impl Site {
     }
 
     async fn until_failures(&self, name: &str, length: Option<u32>) {
-        self.until_length(&format!("{name}.retry"), length).await;
+        self.until_length(&format!("{name}.retry.101"), length)
+            .await;
         self.until_length(&format!("{name}.parked"), length).await;
     }
 
@@ -136,7 +142,7 @@ async fn a_new_default_queue_type_stops_no_restore(version: Version) {
     site.reconnect().await;
     site.fail_twice("one").await;
     site.fail_twice("two").await;
-    for queue in ["one.retry", "one.parked", "two.retry.1", "two.parked"] {
+    for queue in ["one.retry.101", "one.parked", "two.retry.101", "two.parked"] {
         site.until_length(queue, Some(1)).await;
     }
     assert_eq!(ask().await.unwrap().body(), b"3");
@@ -190,17 +196,17 @@ mod patterns {
         }
         let mut losses = site.losses();
         losses.sort();
-        assert_eq!(losses, ["wide.parked", "wide.retry"]);
+        assert_eq!(losses, ["wide.parked", "wide.retry.101"]);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_vanished_queue_for_failed_messages_is_reported_once() {
     for (queue, delays, occasion) in [
-        ("work.retry", &[SECOND][..], "failures"),
-        ("work.retry.2", &[SECOND, 2 * SECOND], "failures"),
+        ("work.retry.101", &[SECOND][..], "failures"),
+        ("work.retry.102", &[SECOND, 2 * SECOND], "failures"),
         ("work.parked", &[], "failures"),
-        ("work.retry", &[SECOND], "reconnect"),
+        ("work.retry.101", &[SECOND], "reconnect"),
         ("work.parked", &[], "reconnect"),
         ("work.parked", &[], "replay"),
         ("work.parked", &[], "worker"),
@@ -210,7 +216,7 @@ async fn a_vanished_queue_for_failed_messages_is_reported_once() {
         let _running = start(client.worker("work").retry_delays(delays)).await;
         for (vanishes, losses) in [(false, 0), (true, 1), (false, 1), (true, 2)] {
             assert!(!vanishes || broker.queue(queue).delete());
-            let topology = Topology::new().queue(QueueDeclare::new(queue).durable());
+            let topology = Topology::new().queue(typed(queue, Quorum).delivery_limit(1_000_000));
             match occasion {
                 "failures" => fill(&broker, 0..30),
                 "reconnect" => reconnected(&client, || cut(&broker)).await,
@@ -254,8 +260,8 @@ async fn a_parked_queue_of_another_type_does_not_hold_up_the_repair_of_a_retry_q
     let _running = start(client.worker("work")).await;
     broker.queue("work.parked").delete();
     create(&broker, typed("work.parked", Quorum)).await;
-    broker.queue("work.retry").delete();
+    broker.queue("work.retry.101").delete();
     fill(&broker, 0..1);
     sleep(SECOND / 500).await;
-    assert_eq!(broker.queue("work.retry").ready(), 1);
+    assert_eq!(broker.queue("work.retry.101").ready(), 1);
 }

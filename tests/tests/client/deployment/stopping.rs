@@ -125,8 +125,8 @@ async fn a_message_goes_back_if_a_stop_gives_up_its_copy_or_reply() {
 async fn a_worker_that_still_declares_its_queues_stops_in_time() {
     for (has_timer, seconds) in [(true, 2 + 15), (false, 30)] {
         let (broker, client) = pod(|options| options).await;
-        create(&broker, typed("work.retry", QueueType::Classic)).await;
-        broker.queue("work.retry").make_unavailable();
+        create(&broker, typed("work.retry.101", QueueType::Classic)).await;
+        broker.queue("work.retry.101").make_unavailable();
         let began = Instant::now();
         let stop = async {
             sleep(2 * SECOND).await;

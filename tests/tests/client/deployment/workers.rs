@@ -290,7 +290,7 @@ async fn each_message_of_a_round_that_was_not_replayed_is_parked_anew() {
     }
 }
 
-/// The first worker leaves a retry in a queue of format 1. The short retry of the last does not wait for a long one.
+/// No short retry waits for the long one that the first worker has left, or for a later one.
 async fn the_delay_changes_while_retries_wait(version: Version) {
     let queue = Queue::new(version, Classic).await;
     let (client, seen) = (queue.client().await, Seen::default());
@@ -322,10 +322,10 @@ async fn the_delay_changes_while_retries_wait(version: Version) {
         [(0, 1), (1, 1), (1, 2), (2, 1), (2, 2), (3, 1), (3, 2)]
     );
     for (suffix, numbers) in [
-        (".retry", &[0][..]),
+        (".retry.101", &[0][..]),
         (".parked", &[1]),
-        (".retry.1", &[]),
-        (".retry.2", &[2, 3]),
+        (".retry.121", &[]),
+        (".retry.102", &[2, 3]),
     ] {
         let left = queue.drain(suffix).await;
         assert_eq!(
@@ -401,14 +401,15 @@ async fn a_worker_that_cannot_start_leaves_no_queue_behind() {
         ),
         (work().retry_delays(&many), "at most 20"),
         (work().retry_delays(&[ms(1), Duration::MAX]), "at most"),
-        (work().retries(1, Duration::MAX), "x-message-ttl"),
+        (work().retries(1, Duration::MAX), "at most"),
     ] {
         let error = format!("{:#}", fails(worker).await);
         assert!(error.contains(text), "{error}");
     }
     for queue in [
-        "wrok.retry",
+        "wrok.retry.101",
         "wrok.parked",
+        "work.retry.101",
         "work.retry",
         "work.retry.1",
         "work.parked",
@@ -445,7 +446,7 @@ async fn failures_go_to_the_dead_letter_exchange_on_v4_3() {
             (1..=1 + retries.unwrap_or(0)).collect::<Vec<_>>()
         );
         assert_eq!((queue.rest().await, dead.rest().await), (vec![], vec![0]));
-        for suffix in [".retry", ".parked"] {
+        for suffix in [".retry.101", ".parked"] {
             let missing = client
                 .get(&format!("{}{suffix}", queue.name))
                 .await

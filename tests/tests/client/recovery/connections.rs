@@ -56,7 +56,7 @@ async fn a_worker_drains_its_queue_during_an_alarm_on_v4_3() {
     node.clear_alarm().await;
     until("the retry", || client.metrics().unacked == 0).await;
     client.close().await.unwrap();
-    for (queue, count) in [("work", 0), ("work.retry", 1)] {
+    for (queue, count) in [("work", 0), ("work.retry.101", 1)] {
         assert_eq!(
             amqp_tests::drain(node.address(), "/", queue).await.len(),
             count
@@ -70,7 +70,7 @@ async fn a_worker_uses_its_only_connection_if_the_broker_refuses_another() {
     refuse_connections_after(&proxy, 0);
     broker.queue("work").put("bad");
     start_worker(&client);
-    let retry = broker.queue("work.retry");
+    let retry = broker.queue("work.retry.101");
     until("the retry", || retry.exists() && retry.ready() == 1).await;
     assert_eq!(proxy.count(MethodId::CONNECTION_OPEN), 2);
     assert!(client.health().is_ready());

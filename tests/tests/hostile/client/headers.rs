@@ -47,11 +47,12 @@ const NUMBERS: [&str; 6] = [
 ];
 
 /// The other headers that it reads, except `x-death`.
-const OTHERS: [&str; 11] = [
+const OTHERS: [&str; 12] = [
     "x-saved-route",
     "x-error",
     "x-first-exchange",
     "x-first-routing-key",
+    "x-first-cc",
     "x-first-death-queue",
     "x-last-death-queue",
     "x-request-failed",
@@ -62,11 +63,18 @@ const OTHERS: [&str; 11] = [
 ];
 
 /// A worker's queue, and its own queues for failures.
-const QUEUES: [&str; 4] = ["work", "work.retry.0", "work.retry", "work.parked"];
+const QUEUES: [&str; 5] = [
+    "work",
+    "work.retry.0",
+    "work.retry",
+    "work.retry.101",
+    "work.parked",
+];
 
 /// Other texts that mean something to one of the readers.
-const WORDS: [&str; 5] = [
+const WORDS: [&str; 6] = [
     "",
+    "work.retry.100",
     "work.retry.é",
     "true",
     "9223372036854775808",

@@ -101,7 +101,7 @@ impl Calls {
 }
 
 fn account_for_work(actor: &Actor, is_dropped: bool) -> Handled {
-    let retry_queue = format!("{}.retry", actor.queue);
+    let retry_queue = format!("{}.retry.101", actor.queue);
     actor.world.check_last(move |world| {
         wait_until("the last retries", || world.stored(&retry_queue).is_empty());
     });

@@ -63,8 +63,8 @@ struct Wire {
 struct Channel {
     /// By consumer tag.
     readers: BTreeMap<String, ReaderId>,
-    /// That of the last publish.
-    routing_key: String,
+    /// The routing key of the last publish or, for a retry, its exchange.
+    destination: String,
     /// When the broker last answered a cancel, or a get with a message.
     answered: Option<Instant>,
     gets: Gets,
@@ -95,7 +95,12 @@ impl Wire {
         }
         match frame.method() {
             Some(Method::BasicPublish(publish)) => {
-                channel.routing_key = publish.routing_key.to_string()
+                // A retry has the routing key of its original.
+                let exchange = publish.exchange.to_string();
+                channel.destination = match exchange.contains(".retry.") {
+                    true => exchange,
+                    false => publish.routing_key.to_string(),
+                };
             }
             None if frame.kind == frame::HEADER => return self.publish(history, frame),
             Some(Method::BasicConsume(consume)) => {
@@ -202,12 +207,12 @@ impl Wire {
             history.results.nacked((self.connection, header.channel));
         }
 
-        let (message, routing_key) = (history.message(id), &channel.routing_key);
-        message.copies.push(routing_key.clone());
+        let (message, destination) = (history.message(id), &channel.destination);
+        message.copies.push(destination.clone());
         message.seen = Some(Instant::now());
         let queue = history.ledger.queue_of(id).name;
         let is_repeated =
-            *routing_key == queue && self.published.insert(id, header.channel).is_some();
+            *destination == queue && self.published.insert(id, header.channel).is_some();
         ensure(!is_repeated || history.was_deleted(&queue), || {
             format!("message {id} for {queue} is published twice on one connection")
         })
