@@ -32,7 +32,7 @@ fn topology() -> Topology {
         .delivery_limit(20)
         // The broker keeps such a message. The default exchange needs no binding.
         .dead_letter_exchange("")
-        // Each dead letter goes to this queue, also a retry, which has lost its first key.
+        // Each dead letter goes to this queue, whatever its own routing key.
         .dead_letter_routing_key("shipments.dead")
         // The broker keeps a dead letter while that queue is missing or down.
         .dead_letter_strategy(DeadLetterStrategy::AtLeastOnce)
@@ -60,8 +60,6 @@ fn topology() -> Topology {
 fn worker(client: &Client) -> Worker {
     client
         .worker("shipments")
-        // The worker declares `shipments.parked`, as a quorum queue with a very high limit.
-        .quorum_parked_queue()
         // Together, the delays should outlast an outage of what the handler calls.
         .retry_delays(&[1, 5, 20].map(Duration::from_secs))
         // A handler that hangs has failed, and does not hold up a shutdown.

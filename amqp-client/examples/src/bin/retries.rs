@@ -1,7 +1,8 @@
 //! Retries failed messages by dead-lettering them. A worker handles orders, and some of the orders fail.
 //!
-//! A failed message waits in the queue `orders.retry`. After a delay the broker moves it back to `orders`. After the
-//! last retry the message is parked: the worker moves it to the queue `orders.parked` for manual inspection.
+//! A failed message waits in the queue `orders.retry.101`. After a delay the broker moves it back to
+//! `orders`. After the last retry the message is parked: the worker moves it to the queue
+//! `orders.parked` for manual inspection.
 #![allow(clippy::print_stdout, reason = "printing is what it is for")]
 
 use std::sync::Arc;
