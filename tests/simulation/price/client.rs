@@ -103,8 +103,9 @@ pub(super) async fn fire_and_forget_100(stage: Stage) -> Result {
     stage.expect("jobs", 100)
 }
 
-pub(super) async fn a_worker_handles_100_jobs(stage: Stage) -> Result {
+pub(super) async fn a_worker_handles_100_jobs(stage: Stage, existing: &[&str]) -> Result {
     stage.fill("jobs", 100);
+    existing.iter().for_each(|queue| stage.fill(queue, 0));
     let client = stage.client().await?;
     let handled = Arc::new(Semaphore::new(0));
     let all_handled = handled.clone().acquire_many_owned(100);

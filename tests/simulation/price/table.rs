@@ -28,6 +28,7 @@ const CLOSE: u128 = 1;
 /// A passive declaration, without which a full queue would silently drop a commit's messages.
 const ASK_LENGTH: u128 = 1;
 const SUBSCRIBE: u128 = OPEN + CONSUME;
+const START_WORKER: u128 = 5 * (OPEN + DECLARE) + 2 * BIND + SUBSCRIBE;
 const UNSUBSCRIBE: u128 = CANCEL + CLOSE;
 /// One commit requeues the unread deliveries, and one those that are dropped or arrive late.
 const UNSUBSCRIBE_TX: u128 = UNSUBSCRIBE + 2 * COMMIT;
@@ -111,13 +112,22 @@ pub(super) fn rows() -> Vec<Row> {
             .round_trips(OPEN)
             .sends("channel.open, 100 basic.publish")
             .peak_channels(1),
-        // A worker looks for its queue, and declares those for retries and parked messages. Each
-        // step waits for the one before, so that a refusal leaves no further queue behind.
-        row!(client::a_worker_handles_100_jobs)
-            .round_trips(3 * (OPEN + DECLARE) + SUBSCRIBE + 4 * DELIVER + UNSUBSCRIBE)
+        // A worker looks for its queue, and declares the way back, the retry queue, its exchange,
+        // and the parked queue. Each step waits for the one before, so that a refusal leaves nothing
+        // behind that another worker would trust.
+        row!(client::a_worker_handles_100_jobs, &["jobs.parked"])
+            .round_trips(START_WORKER + 4 * DELIVER + UNSUBSCRIBE)
             .sends(CONSUMER)
-            .sends("3 channel.open, 3 queue.declare, 100 basic.ack")
+            .sends("5 channel.open, 3 queue.declare, 2 exchange.declare, 2 queue.bind")
+            .sends("100 basic.ack")
             .peak_channels(1),
+        // Only a refusal tells that a new parked queue is classic, and needs no delivery limit.
+        row!(client::a_worker_handles_100_jobs, &[])
+            .round_trips(START_WORKER + OPEN + DECLARE + 4 * DELIVER + UNSUBSCRIBE)
+            .sends(CONSUMER)
+            .sends("6 channel.open, 4 queue.declare, 2 exchange.declare, 2 queue.bind")
+            .sends("channel.close-ok, 100 basic.ack")
+            .peak_channels(2),
         row!(client::read_300_from_a_stream)
             .round_trips(OPEN + DECLARE + SUBSCRIBE + 2 * DELIVER + UNSUBSCRIBE)
             .sends(QUEUE)
