@@ -36,8 +36,8 @@ const DEADLINE: Duration = Duration::from_millis(30_100);
 /// the 30 of the spare connection.
 const CONNECTIONS: (u64, u64) = (50, 70);
 /// In a minute, and for each queue of a crowd. A call makes about 20 attempts in its 30 seconds, and a consumer 12 in a
-/// minute. The topology makes 80 for a locked queue.
-const CHANNELS: (u64, u64) = (600, 20);
+/// minute. The topology makes 80 for a locked queue, and a worker adds exchanges and bindings to it.
+const CHANNELS: (u64, u64) = (650, 20);
 /// For each connection, channel and delivery, and for the calls of a minute.
 const METHODS: (u64, u64) = (5, 300);
 /// How often the runtime may wake in a minute. A caller that waits for a free channel looks ten times a second.
