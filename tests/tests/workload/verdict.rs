@@ -119,6 +119,8 @@ impl Verdict {
             ReplyCode::PRECONDITION_FAILED if has("not have a replica") && has("'disposable-") => {}
             // `Client` asks whether a queue that was declared without a type is a stream.
             ReplyCode::PRECONDITION_FAILED if has("arg 'x-stream-offset'") && has("-classic-") => {}
+            // A worker tries a delivery limit on a new parked queue of the default type.
+            ReplyCode::PRECONDITION_FAILED if has("arg 'x-delivery-limit'") && has(".parked'") => {}
             ReplyCode::INTERNAL_ERROR if has("cluster_not_formed") && self.outage_has_begun() => {
                 self.set_aside(Reason::QueueNotFormed);
             }

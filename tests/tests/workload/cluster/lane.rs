@@ -28,7 +28,7 @@ pub(super) enum Task {
     Subscribe,
     /// A worker that finds its parked queue as a classic queue on the victim, and never needs it.
     Work,
-    /// A worker that declares its own parked queue, and parks a message in each lap.
+    /// A worker whose client declares a classic parked queue, and parks a message in each lap.
     Park,
     /// A subscription to a server-named queue of this kind.
     Exclusive,

@@ -36,7 +36,11 @@ fn topology(lane: &Lane) -> Topology {
     let (topology, name) = (Topology::new(), &lane.queue.name);
     let unnamed = QueueDeclare::new("");
     match lane.task {
-        Task::Subscribe | Task::Work | Task::Park => topology.queue(lane.queue.declaration()),
+        Task::Subscribe | Task::Work => topology.queue(lane.queue.declaration()),
+        // The worker's own parked queue would be a quorum queue, and outlast the loss of its node.
+        Task::Park => topology
+            .queue(lane.queue.declaration())
+            .queue(QueueDeclare::new(format!("{name}.parked")).durable()),
         Task::Exclusive => topology.server_named_queue(name, unnamed.exclusive()),
         Task::AutoDelete => topology.server_named_queue(name, unnamed.durable().auto_delete()),
         Task::Broadcast => topology
