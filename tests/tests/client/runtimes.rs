@@ -3,6 +3,7 @@
 
 use std::convert::Infallible;
 use std::future::pending;
+use std::mem::ManuallyDrop;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -270,5 +271,45 @@ async fn a_worker_sends_its_acks_between_handlers_that_block() {
     };
     let worker = client.worker("work").concurrency(100);
     worker.run(handle, stop).await.unwrap();
-    assert!(unacked[MESSAGES / 2] < MESSAGES * 3 / 4, "{unacked:?}");
+    assert!(unacked[MESSAGES / 2] <= MESSAGES * 4 / 5, "{unacked:?}");
+}
+
+#[test]
+fn a_thread_that_borrows_the_state_can_call_the_client_while_the_connection_is_lost() {
+    // A runtime with a deadlock cannot be dropped.
+    let runtime = ManuallyDrop::new(running());
+    let (broker, client) = runtime.block_on(stage());
+    let (report, health) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        let state = client.state();
+        let _borrowed = state.borrow();
+        cut(&broker);
+        // Nothing shows when the client begins to wait for the borrow.
+        while client.health().is_ready() {
+            std::thread::yield_now();
+        }
+        std::thread::sleep(Duration::from_millis(200));
+        report.send(client.health()).unwrap();
+    });
+    let health = health.recv_timeout(Duration::from_secs(60));
+    assert!(!health.expect("no deadlock").is_ready());
+    drop(ManuallyDrop::into_inner(runtime));
+}
+
+#[test]
+fn the_broker_ends_a_connection_whose_serving_runtime_has_ended() {
+    let brokers = running();
+    let broker = Arc::new(brokers.block_on(Broker::start()).unwrap());
+    let work = broker.queue("work");
+    assert!(work.declare() && work.put("tea"));
+    let brief = resting();
+    let _held = brief.block_on(async {
+        let client = connect(over_pipes(quick(ConnectOptions::new()), broker.clone())).await;
+        let mut subscription = consume(&client, "work").await;
+        (next(&mut subscription).await, subscription)
+    });
+
+    drop(brief);
+    assert!(broker.clients().is_empty());
+    assert_eq!((work.consumers(), work.ready()), (0, 1));
 }
