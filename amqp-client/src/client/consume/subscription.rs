@@ -207,7 +207,7 @@ impl Subscription {
     /// Ends the subscription gracefully: the consumer stays while `settling` settles the held deliveries. Returns when
     /// the channel has closed or at the close deadline, with the error that had ended the subscription, if any.
     pub(in crate::client) async fn stop(
-        self,
+        &self,
         settling: impl Future<Output = ()>,
     ) -> Result<(), Error> {
         self.reader.feed.stop();

@@ -1,4 +1,4 @@
-use std::future::pending;
+use std::future::{pending, ready};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -111,6 +111,27 @@ fn the_drop_of_a_worker_counts_once_for_a_message_that_waits_for_its_retry() {
     });
 }
 
+/// A caller that is running at the drop is not aborted at once, and must not take it for a stop.
+#[test]
+fn the_drop_of_a_worker_does_not_send_the_batch_that_is_being_collected() {
+    at_each_point(|point| {
+        let stage = Stage::new();
+        let (calls, called) = std::sync::mpsc::channel();
+        let handle = move |_| ready(calls.send(()));
+        let worker = stage.client.worker("work").dead_letter_failures();
+        let mut run = Box::pin(worker.run_batches(10, Duration::MAX, handle, pending()));
+        poll_for_a_while(&stage, &mut run);
+        stage.broker.queue("work").put("tea");
+
+        stage.interrupt_tasks(point, |_| drop(run))?;
+
+        stage.run_tasks_for(Duration::from_secs(5));
+        assert_eq!(called.try_iter().count(), 0, "point {point}");
+        assert_eq!(stage.broker.queue("work").ready(), 1, "point {point}");
+        Some(())
+    });
+}
+
 /// Each message waits in the worker for a retry that never comes.
 async fn run_failing_worker(stage: &Stage, stop: oneshot::Receiver<()>) -> Result<(), Error> {
     let worker = stage.client.worker("fragile").dead_letter_failures();
@@ -165,6 +186,29 @@ fn an_exclusive_queue_is_read_while_another_thread_ends_its_quarantine() {
         })?;
 
         assert!(matches!(got, Ok(None)), "point {point}: {got:?}");
+        Some(())
+    });
+}
+
+#[test]
+fn an_auto_delete_queue_is_restored_if_a_subscription_begins_while_the_last_is_dropped() {
+    at_each_point(|point| {
+        let stage = Stage::new();
+        stage.declare(QueueDeclare::new("brief").durable().auto_delete());
+        let first = stage.consume(Consume::new("brief"));
+        let (result, second) = oneshot::channel();
+
+        stage.interrupt(point, async { drop(first) }, |stage| {
+            let client = stage.client.clone();
+            let subscribe = async move { result.send(client.consume(Consume::new("brief")).await) };
+            stage.run(async { drop(tokio::spawn(subscribe)) });
+        })?;
+
+        let second = stage.run(second).unwrap();
+        stage.broker.clients()[0].cut();
+        stage.run_tasks_for(Duration::from_secs(5));
+        let is_restored = stage.broker.queue("brief").exists();
+        assert_eq!(is_restored, second.is_ok(), "point {point}");
         Some(())
     });
 }

@@ -79,18 +79,18 @@ pub(super) struct Turn {
 
 impl Turn {
     /// Waits for the turn, and runs `work`, unless the broker has taken the delivery back meanwhile.
-    pub(super) async fn run(
+    pub(super) async fn run<F: Future<Output = bool>>(
         self,
         delivery: &Delivery,
         work: impl Future<Output = ()>,
-        is_stopping: impl Fn() -> bool,
+        has_stopped: impl Fn() -> F,
     ) {
         let earlier = match self.earlier {
             Some(earlier) => earlier.await.ok(),
             None => Some(End::Done),
         };
         // A dropped worker aborts its tasks one at a time, and has not come to this one yet.
-        if earlier.is_none() && is_stopping() {
+        if earlier.is_none() && has_stopped().await {
             return;
         }
 
@@ -100,7 +100,7 @@ impl Turn {
         } else if delivery.is_outstanding() {
             work.await;
         }
-        let end = match delivery.was_requeued() && is_stopping() {
+        let end = match delivery.was_requeued() && has_stopped().await {
             true => End::WentBack,
             false => End::Done,
         };
@@ -136,12 +136,13 @@ mod tests {
             let [first, second, third] = [(); 3].map(|()| turns.take(&delivery));
             match is_aborted {
                 true => drop(first),
-                false => first.run(&delivery, async {}, || true).await,
+                false => first.run(&delivery, async {}, || async { true }).await,
             }
 
             let mut handled = 0;
             for turn in [second, third] {
-                turn.run(&delivery, async { handled += 1 }, || true).await;
+                turn.run(&delivery, async { handled += 1 }, || async { true })
+                    .await;
             }
             assert_eq!(handled, if is_aborted { 0 } else { 2 });
         }

@@ -74,6 +74,25 @@ async fn the_concurrency_counts_calls_and_the_prefetch_has_one_batch_more() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_queue_that_is_not_in_the_topology_gets_full_batches_in_order() {
+    for version in [Version::V4_0, Version::V4_3] {
+        for kind in KINDS {
+            let stage = Simulated::with(version, kind, |queue| queue, |options| options).await;
+            let options = over_pipes(quick(ConnectOptions::new()), stage.broker.clone());
+            let worker = connect(options).await.worker("work");
+            let (database, running) = Database::serve(worker, 100, 3 * SECOND, succeed).await;
+            sleep(SECOND).await;
+            stage.fill(0..500);
+            sleep(10 * SECOND).await;
+            running.stop().await;
+
+            assert_eq!(database.rows.all(), Vec::from_iter(0..500));
+            assert_eq!(database.sizes(), [100; 5], "{kind:?} on {version}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn options_that_cannot_work_are_refused_before_a_queue_is_declared() {
     let stage = Simulated::new(Classic).await;
     let by_key = stage.worker().ordered_by(|message| number(message.body()));

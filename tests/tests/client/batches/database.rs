@@ -74,6 +74,10 @@ pub(super) async fn succeed(_: Deliveries) -> Result<(), HandlerError> {
     Ok(())
 }
 
+pub(super) async fn fail(_: Deliveries) -> Result<(), HandlerError> {
+    Err("the database is down".into())
+}
+
 pub(super) fn refuse(batch: &Deliveries, bad: u32) -> Result<(), HandlerError> {
     match numbers(batch).contains(&bad) {
         true => Err("a bad row".into()),

@@ -16,26 +16,7 @@ use super::simulated::*;
 use crate::consuming::queue::{Queue, Running, Stage, number, sorted};
 use crate::support::*;
 
-on_each_stage!(
-    a_message_that_crashes_the_process_is_the_only_dead_letter,
-    a_stop_after_a_failure_counts_once,
-);
-
-async fn a_stop_after_a_failure_counts_once(stage: Stage) {
-    let queue = Queue::with(stage, Quorum, |queue| queue.delivery_limit(1)).await;
-    queue.fill(0..90).await;
-    let client = queue.client_that_knows().await;
-    let worker = client.worker(&queue.name).dead_letter_failures();
-    let step = async |batch| refuse(&batch, 70);
-    let (_, running) = Database::serve(worker, 100, Duration::MAX, step).await;
-    until("the deliveries", || client.metrics().delivered == 90).await;
-    running.stop().await;
-
-    // The first message is from the consumer of the low start. The broker keeps no order between a
-    // requeue on that channel and a cancel on the next, so that message can count twice.
-    queue.until_ready_in(89..=90).await;
-    assert!(sorted(queue.rest().await).ends_with(&Vec::from_iter(1..90)));
-}
+on_each_stage!(a_message_that_crashes_the_process_is_the_only_dead_letter,);
 
 /// A crash is a lost connection, after which a new client begins without any knowledge.
 async fn a_message_that_crashes_the_process_is_the_only_dead_letter(stage: Stage) {

@@ -4,7 +4,7 @@ use std::future::pending;
 use std::panic::resume_unwind;
 use std::time::Duration;
 
-use amqp_client::QueueType::{Classic, Stream};
+use amqp_client::QueueType::{Classic, Quorum, Stream};
 use amqp_client::prelude::*;
 use amqp_tests::Log;
 use tokio::time::{Instant, sleep};
@@ -107,14 +107,31 @@ async fn while_each_call_fails_each_message_gets_all_its_attempts() {
         let stage = Simulated::new(kind).await;
         stage.fill(0..200);
         let worker = stage.worker().retries(1, SECOND);
-        let down = async |_| Err("the database is down".into());
-        let (database, running) = Database::serve(worker, 100, SECOND, down).await;
+        let (database, running) = Database::serve(worker, 100, SECOND, fail).await;
         sleep(60 * SECOND).await;
         running.stop().await;
 
         assert_eq!(sorted(stage.ready("work.parked")), Vec::from_iter(0..200));
         assert_eq!(database.sizes().len(), 2 * 2 * 199);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_after_more_than_a_minute_arrives() {
+    let stage = Simulated::new(Quorum).await;
+    stage.fill(0..20);
+    let began = Instant::now();
+    let step = move |batch| async move {
+        match began.elapsed() < 30 * SECOND {
+            true => fail(batch).await,
+            false => Ok(()),
+        }
+    };
+    let worker = stage.worker().retry_delays(&[SECOND, 95 * SECOND]);
+    let (database, running) = Database::serve(worker, 10, SECOND, step).await;
+    sleep(120 * SECOND).await;
+    running.stop().await;
+    assert_eq!(sorted(database.rows.all()), Vec::from_iter(0..20));
 }
 
 #[tokio::test(start_paused = true)]
@@ -171,11 +188,10 @@ async fn a_stop_reports_the_messages_of_a_stream_that_it_cannot_park() {
     let stage = Simulated::new(Stream).await;
     stage.fill(0..15);
     let worker = stage.worker().dead_letter_failures();
-    let step = async |batch| refuse(&batch, 3);
-    let (database, running) = Database::serve(worker, 20, Duration::MAX, step).await;
+    let (database, running) = Database::serve(worker, 20, Duration::MAX, fail).await;
     sleep(SECOND).await;
     running.stop().await;
-    assert_eq!(database.sizes(), [15]);
+    assert_eq!(database.sizes(), [15, 7, 3, 1, 2]);
     assert_eq!(stage.client.metrics().losses, 15);
 }
 

@@ -2,9 +2,11 @@
 //! on RabbitMQ.
 
 mod collecting;
+mod consumer_timeout;
 mod database;
 mod delivery_limit;
 mod failures;
 mod generated;
 mod on_each_queue;
 mod simulated;
+mod stopping;

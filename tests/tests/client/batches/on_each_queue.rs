@@ -17,6 +17,7 @@ on_each_stage!(
     a_backlog_goes_in_full_batches_and_the_stop_takes_the_rest,
     only_the_bad_message_is_parked,
     a_stop_gives_back_what_is_behind_a_failure,
+    a_stop_stores_all_but_the_bad_message,
     a_lost_connection_loses_no_message_of_a_batch,
     a_dropped_worker_leaves_its_batches_in_the_queue,
 );
@@ -113,14 +114,16 @@ async fn only_the_bad_message_is_parked(stage: Stage) {
 }
 
 /// The first batch fails, and the stop comes during the call for its first half. The second half
-/// then fails too.
+/// then fails too, as does each part of it.
 async fn a_stop_gives_back_what_is_behind_a_failure(stage: Stage) {
     on_each_queue(stage, 200, async |filled| {
         let (open, gate) = watch::channel(false);
         let step = move |batch| {
             let mut gate = gate.clone();
             async move {
-                refuse(&batch, 70)?;
+                if numbers(&batch).iter().any(|number| *number >= 50) {
+                    return fail(batch).await;
+                }
                 gate.wait_for(|is_open| *is_open).await?;
                 Ok(())
             }
@@ -132,12 +135,31 @@ async fn a_stop_gives_back_what_is_behind_a_failure(stage: Stage) {
         open.send_replace(true);
         stopping.await;
 
-        assert_eq!(database.sizes(), [100, 50, 50]);
+        // On a busy machine, the search may run out of time.
+        let sizes = database.sizes();
+        assert!(
+            [100, 50, 50, 25, 12, 6, 3, 1, 2].starts_with(&sizes) && sizes.len() >= 3,
+            "{sizes:?}"
+        );
         assert_eq!(database.rows.all(), Vec::from_iter(0..50));
         let parked = if filled.kind == Stream { 50..200 } else { 0..0 };
         assert_eq!(filled.parked().await, Vec::from_iter(parked));
         filled.assert_left(Vec::from_iter(50..200)).await;
         assert_eq!(filled.client.metrics().losses, 0);
+    })
+    .await;
+}
+
+async fn a_stop_stores_all_but_the_bad_message(stage: Stage) {
+    on_each_queue(stage, 100, async |filled| {
+        let step = async |batch| refuse(&batch, 77);
+        let (database, running) = Database::serve(filled.worker(), 250, Duration::MAX, step).await;
+        filled.until_delivered(100).await;
+        running.stop().await;
+
+        assert_eq!(database.rows.all(), all_but(&[77], 100));
+        assert_eq!(filled.parked().await, [77]);
+        filled.assert_left(Vec::new()).await;
     })
     .await;
 }

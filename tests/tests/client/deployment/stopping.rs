@@ -6,7 +6,8 @@ use std::time::Duration;
 use amqp_broker::{Broker, Fault};
 use amqp_client::prelude::*;
 use futures_util::FutureExt as _;
-use tokio::time::{Instant, sleep};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::outages::{SECOND, create, typed};
 use crate::support::*;
@@ -223,6 +224,69 @@ async fn a_stop_ends_a_start_during_an_outage_unless_it_is_ready_at_once() {
         assert_eq!(start_in_outage(kind, late).await, (12, true), "{kind}");
         let at_once = async |_: &Client| {};
         assert_eq!(start_in_outage(kind, at_once).await, (10, true), "{kind}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_before_the_client_has_ever_connected_is_a_failure() {
+    let broker = Arc::new(Broker::start().await.unwrap());
+    let options = ConnectOptions::try_from("amqp://guest:wrong@localhost").unwrap();
+    let client = Client::start(over_pipes(quick(options), broker)).unwrap();
+    let stop = || sleep(2 * SECOND);
+    let answer = async |request| handle(request).await.map(|()| message(""));
+    let store = async |_| Ok::<(), HandlerError>(());
+    let worker = || client.worker("work");
+    for result in [
+        worker().run(handle, stop()).await,
+        worker().run_batches(10, SECOND, store, stop()).await,
+        client.server("sums").run(answer, stop()).await,
+    ] {
+        let error = format!("{:#}", result.unwrap_err());
+        assert!(error.contains("ACCESS_REFUSED"), "{error}");
+    }
+}
+
+/// The handler sees the stop, or the close of the client, before the worker does.
+#[tokio::test(start_paused = true)]
+async fn no_message_overtakes_one_of_its_key_that_is_requeued_at_the_stop() {
+    for closes in [false, true] {
+        let (broker, client) = pod(|options| options).await;
+        for number in 0..5 {
+            broker.queue("work").put(number.to_string());
+        }
+        let (signal, seen) = watch::channel(());
+        let mut stop = seen.clone();
+        let requeue_first = move |job: Arc<Delivery>| {
+            let mut seen = seen.clone();
+            async move {
+                if job.body() == b"0" && !job.redelivered() {
+                    let _ = seen.changed().await;
+                    job.requeue();
+                }
+                Ok::<(), HandlerError>(())
+            }
+        };
+        let stop = async {
+            match closes {
+                true => std::future::pending().await,
+                false => _ = stop.changed().await,
+            }
+        };
+        let worker = client.worker("work").ordered_by(|_| ());
+        let mut run = std::pin::pin!(worker.run(requeue_first, stop));
+        assert!(timeout(10 * SECOND, &mut run).await.is_err());
+
+        // Nobody polls `run` for a while, as if its thread were slow.
+        let closer = client.clone();
+        let closing = closes.then(|| tokio::spawn(async move { closer.close().await }));
+        sleep(SECOND / 10).await;
+        drop(signal);
+        sleep(SECOND / 10).await;
+        run.await.unwrap();
+        if let Some(closing) = closing {
+            closing.await.unwrap().unwrap();
+        }
+        assert_eq!(broker.queue("work").ready(), 5, "{closes}");
     }
 }
 
