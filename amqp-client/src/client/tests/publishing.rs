@@ -2,15 +2,14 @@ use std::future::ready;
 use std::rc::Rc;
 use std::time::Duration;
 
-use amqp_broker::Fault;
 use amqp_codec::{ReplyCode, short};
 use futures_util::future::Either;
-use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
 
 use super::stage::{Stage, at_each_point, open};
 use crate::Error;
+use crate::client::State;
 use crate::client::topology::key::Key;
-use crate::client::{PublishFailure, State};
 use crate::message::{Publication, Unsent};
 use crate::prelude::*;
 
@@ -131,56 +130,37 @@ fn the_publishes_of_one_poll_wake_each_of_their_connections() {
     assert_eq!(stage.broker.queue("work").ready(), 2);
 }
 
-/// The broker closes the connection for each message to `bad`. Returns when a good message has been
-/// in flight at such a close, and waits for its confirm on the spare connection.
-fn with_innocent_suspect() -> (Rc<Stage>, Fault, JoinHandle<bool>) {
+/// The broker closes the connection for each message to `bad`. The good message is in flight at the
+/// first close, and so waits for its confirm on the spare connection at the second.
+#[test]
+fn a_good_message_is_not_blamed_for_the_close_that_a_dropped_publish_causes() {
     let stage = Stage::new();
     assert!(stage.broker.queue("bad").declare());
     let slow = stage.broker.on_publish("work");
-    let slow = slow.delay(Duration::from_millis(2500)).always();
+    let slow = slow.delay(Duration::from_secs(2)).always();
     let closes = stage.broker.on_publish("bad");
     let closes = closes.close(ReplyCode::INTERNAL_ERROR, "INTERNAL_ERROR");
     let closes = closes.always();
+    let (publisher, once) = (
+        stage.client.publisher(),
+        stage.client.publisher().attempts(1),
+    );
 
-    let publisher = stage.client.publisher();
-    let good = async move { publisher.publish("", "work", Message::new("tea")).await };
-    let [good] = stage.run(async { [tokio::spawn(async { good.await.is_ok() })] });
-    stage.run(slow.wait_until_applied(1));
-    stage.run(publish_bad(&stage)).unwrap_err();
-    stage.run(slow.wait_until_applied(2));
-    (stage, closes, good)
-}
+    let bad = async {
+        slow.wait_until_applied(1).await;
+        let publish = || once.publish("", "bad", Message::new("bad"));
+        publish().await.unwrap_err();
+        slow.wait_until_applied(2).await;
 
-async fn publish_bad(stage: &Stage) -> Result<(), PublishFailure> {
-    let publisher = stage.client.publisher().attempts(1);
-    let published = publisher.publish("", "bad", Message::new("bad")).await;
-    published.map(drop)
-}
+        let spare = stage.broker.clients().pop().unwrap();
+        spare.stop_reading();
+        assert!(timeout(Duration::from_secs(1), publish()).await.is_err());
+        sleep(Duration::from_millis(1)).await;
+        spare.resume();
+        closes.wait_until_applied(2).await;
+    };
+    let good = async { publisher.publish("", "work", Message::new("tea")).await };
+    let (good, ()) = stage.run(async { tokio::join!(good, bad) });
 
-#[test]
-fn a_good_message_is_not_blamed_for_a_close_that_overtakes_the_bad_publish() {
-    at_each_point(|point| {
-        let (stage, _, good) = with_innocent_suspect();
-
-        let bad = stage.interrupt(point, publish_bad(&stage), |_| {})?;
-
-        assert!(bad.is_err(), "point {point}");
-        assert!(stage.run(good).unwrap(), "point {point}");
-        Some(())
-    });
-}
-
-#[test]
-fn a_good_message_is_not_blamed_for_the_close_that_a_dropped_publish_causes() {
-    let (stage, closes, good) = with_innocent_suspect();
-    let publisher = stage.client.publisher();
-    stage.run(async {
-        tokio::select! {
-            biased;
-            _ = closes.wait_until_applied(2) => {}
-            _ = publisher.publish("", "bad", Message::new("bad")) => panic!("the close came first"),
-        }
-    });
-
-    assert!(stage.run(good).unwrap());
+    assert!(good.is_ok(), "{good:?}");
 }

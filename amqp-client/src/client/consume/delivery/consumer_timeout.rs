@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use amqp_codec::ReplyCode;
+use tokio::time::timeout;
 
 use super::{Delivery, Verdict};
 use crate::client::consume::feed::Source;
@@ -77,8 +78,11 @@ impl Delivery {
             return false;
         }
 
-        // The cancel comes first, or the same consumer would get the messages again. The owner
-        // hears of the change last, so that its next consumer does not overtake the requeues.
+        let Ok(requeuing) = feed.requeuing.clone().try_lock_owned() else {
+            return false;
+        };
+        feed.note(PrefetchEvent::Requested(prefetch));
+        // The cancel comes first, or the same consumer would get the messages again.
         if let Some(consumer) = consumer {
             consumer.cancel_once();
         }
@@ -86,7 +90,15 @@ impl Delivery {
         if let Some(consumer) = consumer {
             consumer.give_back();
         }
-        feed.note(PrefetchEvent::Requested(prefetch));
+
+        // RabbitMQ holds back all but the first of many requeues for a moment.
+        if let Some(source) = current {
+            let deadline = client.options.call_deadline();
+            client.connections.runtime.spawn(async move {
+                let _ = timeout(deadline, source.channel.flush()).await;
+                drop(requeuing);
+            });
+        }
         true
     }
 
