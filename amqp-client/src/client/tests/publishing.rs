@@ -147,17 +147,17 @@ fn a_good_message_is_not_blamed_for_the_close_that_a_dropped_publish_causes() {
     );
 
     let bad = async {
-        slow.wait_until_applied(1).await;
+        assert!(slow.wait_until_applied(1).await);
         let publish = || once.publish("", "bad", Message::new("bad"));
         publish().await.unwrap_err();
-        slow.wait_until_applied(2).await;
+        assert!(slow.wait_until_applied(2).await);
 
         let spare = stage.broker.clients().pop().unwrap();
         spare.stop_reading();
         assert!(timeout(Duration::from_secs(1), publish()).await.is_err());
         sleep(Duration::from_millis(1)).await;
         spare.resume();
-        closes.wait_until_applied(2).await;
+        assert!(closes.wait_until_applied(2).await);
     };
     let good = async { publisher.publish("", "work", Message::new("tea")).await };
     let (good, ()) = stage.run(async { tokio::join!(good, bad) });

@@ -68,6 +68,16 @@ async fn with_a_stated_timeout_no_batch_is_done_twice() {
     }
 }
 
+/// Before RabbitMQ 4.3, the message of the low start comes on top of the prefetch.
+#[tokio::test(start_paused = true)]
+async fn with_a_prefetch_of_one_batch_no_batch_is_done_twice() {
+    for version in VERSIONS {
+        let stage = with_timeout(version, |queue| queue).await;
+        let database = store_slowly(&stage, stage.worker().prefetch(10), &[60]).await;
+        assert_eq!(database.rows.all(), Vec::from_iter(0..100), "{version}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn with_an_unknown_timeout_or_a_single_active_consumer_one_batch_is_done_twice() {
     for version in VERSIONS {

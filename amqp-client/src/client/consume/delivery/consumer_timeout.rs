@@ -49,8 +49,8 @@ impl Delivery {
     /// Lowers the prefetch of this message's subscription, and requeues `spare` and the unread
     /// messages. The next consumer gets them first, with the whole timeout.
     ///
-    /// Returns `false` and does nothing if the prefetch is that low already, or if the queue or a
-    /// message could be lost.
+    /// Returns `false` and does nothing if the subscription has no more than `prefetch` anyway, or
+    /// if the queue or a message could be lost.
     pub(in crate::client) fn restart_with_prefetch(
         &self,
         prefetch: u16,
@@ -61,20 +61,21 @@ impl Delivery {
         };
         let (client, feed) = (&received.client, &received.source.feed);
         let facts = client.topology.facts(received.queue());
-        if feed.prefetch().requested <= prefetch
-            || facts.auto_delete
-            || !owner::can_change_prefetch(client, feed)
-        {
+        if facts.auto_delete || !owner::can_change_prefetch(client, feed) {
             return false;
         }
 
-        // After a timeout, this is a later consumer than the message's own, or none yet.
+        // After a timeout or a low start, this is a later consumer than the message's own.
         let current = feed.source();
         let consumer = current.as_ref().and_then(|source| source.consumer.as_ref());
         let unread_count = consumer.and_then(|consumer| consumer.unread().highest_count);
+        // The messages of a low start come on top of the prefetch, so as many others have to wait.
+        let was_raised = received.source.consume.prefetch < prefetch;
+        let has_excess =
+            feed.prefetch().requested > prefetch || (was_raised && unread_count.is_some());
         let counts = spare.iter().map(|delivery| delivery.delivery_count());
         let may_go = |count| delivery_limit::may_give_back(&received.source, count, facts);
-        if !counts.chain(unread_count).all(may_go) {
+        if !has_excess || !counts.chain(unread_count).all(may_go) {
             return false;
         }
 
