@@ -140,7 +140,7 @@ fn a_good_message_is_not_blamed_for_the_close_that_a_dropped_publish_causes() {
     let slow = slow.delay(Duration::from_secs(2)).always();
     let closes = stage.broker.on_publish("bad");
     let closes = closes.close(ReplyCode::INTERNAL_ERROR, "INTERNAL_ERROR");
-    let closes = closes.always();
+    closes.times(1);
     let (publisher, once) = (
         stage.client.publisher(),
         stage.client.publisher().attempts(1),
@@ -152,12 +152,14 @@ fn a_good_message_is_not_blamed_for_the_close_that_a_dropped_publish_causes() {
         publish().await.unwrap_err();
         assert!(slow.wait_until_applied(2).await);
 
-        let spare = stage.broker.clients().pop().unwrap();
-        spare.stop_reading();
+        // The caller gives up while the broker's close is on its way.
+        let held = stage.broker.on_publish("bad").hold().always();
         assert!(timeout(Duration::from_secs(1), publish()).await.is_err());
+        assert_eq!(held.times_applied(), 1);
         sleep(Duration::from_millis(1)).await;
-        spare.resume();
-        assert!(closes.wait_until_applied(2).await);
+        for connection in stage.broker.clients() {
+            connection.close(ReplyCode::INTERNAL_ERROR, "INTERNAL_ERROR");
+        }
     };
     let good = async { publisher.publish("", "work", Message::new("tea")).await };
     let (good, ()) = stage.run(async { tokio::join!(good, bad) });
