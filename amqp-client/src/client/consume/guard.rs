@@ -273,7 +273,7 @@ impl Guard {
         self.explanation = Some(Explanation::Requeues);
     }
 
-    /// The reader has settled or dropped a redelivery.
+    /// The reader has settled or dropped a redelivery, or its handler has returned.
     pub(super) fn released(&mut self, tag: DeliveryTag) {
         self.alone.take_if(|alone| *alone == tag);
         if let Some(index) = self

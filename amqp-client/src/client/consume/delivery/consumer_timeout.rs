@@ -10,8 +10,8 @@ use tokio::time::timeout;
 
 use super::{Delivery, Verdict};
 use crate::client::consume::feed::Source;
+use crate::client::consume::owner;
 use crate::client::consume::prefetch::PrefetchEvent;
-use crate::client::consume::{delivery_limit, owner};
 use crate::error::{Closed, Initiator};
 
 /// A call is slow from this share of the timeout. A message can wait behind two calls if the first
@@ -71,10 +71,11 @@ impl Delivery {
         let unread_count = consumer.and_then(|consumer| consumer.unread().highest_count);
         // The messages of a low start come on top of the prefetch, so as many others have to wait.
         let was_raised = received.source.consume.prefetch < prefetch;
-        let has_excess =
-            feed.prefetch().requested > prefetch || (was_raised && unread_count.is_some());
+        let requested = feed.read(|life| life.window.prefetch.requested);
+        let has_excess = requested > prefetch || (was_raised && unread_count.is_some());
         let counts = spare.iter().map(|delivery| delivery.delivery_count());
-        let may_go = |count| delivery_limit::may_give_back(&received.source, count, facts);
+        let limit = received.limit();
+        let may_go = |count| limit.is_safer_in_queue(count);
         if !has_excess || !counts.chain(unread_count).all(may_go) {
             return false;
         }
