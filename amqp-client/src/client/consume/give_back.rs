@@ -145,7 +145,7 @@ async fn publish_copies(
     let mut result = Ok(());
     for (message, confirm) in messages.iter_mut().zip(confirms) {
         let outcome = match confirm {
-            Ok(confirm) => confirm.await.into_result().map_err(Error::from),
+            Ok(confirm) => confirm.await.into_result(),
             Err(unsent) => Err(unsent.into()),
         };
         if let Some(saved) = message.take_if(|_| outcome.is_ok()) {

@@ -28,7 +28,7 @@ on_each_stage!(
     a_lifted_limit_stalls_nothing,
     a_transaction_without_a_limit_stalls_nothing,
     repeated_endings_spare_the_unread_messages,
-    unread_messages_at_their_limit_are_reported,
+    unread_messages_at_their_limit_are_kept,
     a_held_message_at_its_limit_is_reported,
     a_refused_delivery_goes_back_once,
     the_chunks_of_a_stream_do_not_hold_up_a_change_of_the_prefetch,
@@ -347,10 +347,10 @@ async fn cuts_spare_a_quorum_queue_that_is_declared_as_classic_on_v4_3() {
     }
 }
 
-async fn unread_messages_at_their_limit_are_reported(stage: Stage) {
+async fn unread_messages_at_their_limit_are_kept(stage: Stage) {
     let queue = Queue::with(stage, Quorum, |it| it.delivery_limit(2)).await;
     queue.fill(0..1).await;
-    for run in 0..3 {
+    for _ in 0..3 {
         let client = queue.client_that_knows().await;
         let _unread = client.consume(queue.consume()).await.unwrap();
         queue.until_ready(0).await;
@@ -359,9 +359,8 @@ async fn unread_messages_at_their_limit_are_reported(stage: Stage) {
             .await
             .unwrap();
         client.close().await.unwrap();
-        let is_dropped = run == 2 && stage.version != Version::V4_3;
-        assert_eq!(client.metrics().losses, u64::from(is_dropped));
-        queue.until_ready(u32::from(!is_dropped)).await;
+        assert_eq!(client.metrics().losses, 0);
+        queue.until_ready(1).await;
     }
 }
 

@@ -231,6 +231,49 @@ async fn the_requeues_of_a_program_still_count() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_suspect_that_waits_for_its_retry_holds_up_no_other_message() {
+    for version in VERSIONS {
+        let backlog = Backlog::new(version, dead_lettering(quorum("work"))).await;
+        backlog.fill(0..10);
+        backlog.fail(1, 15).await;
+
+        let client = backlog.client(Stated).await;
+        let seen = Seen::default();
+        let handled = seen.clone();
+        let handle = move |message: Arc<Delivery>| {
+            let number = number(message.body());
+            handled.push(number);
+            async move { (number > 0).then_some(()).ok_or("not yet") }
+        };
+        let worker = client.worker("work").dead_letter_failures();
+        let worker = worker.retries(1, 3600 * SECOND);
+        let _running = Running::spawn(|stop| worker.run(handle, stop)).await;
+        assert!(
+            within(5 * SECOND, || seen.all().len() == 10).await,
+            "{version}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_subscription_starts_low_after_a_worker_has_found_suspects() {
+    for program in [RUN, BATCHES] {
+        let backlog = Backlog::new(Version::V4_3, quorum("work")).await;
+        backlog.fill(0..50);
+        backlog.fail(50, 12).await;
+
+        let client = backlog.client(Stated).await;
+        let running = program.start(&client, |_| sleep(SECOND)).await;
+        sleep(ms(500)).await;
+        running.stop().await;
+        let ready = backlog.ready("work").len();
+        let _unread = consume(&client, "work").await;
+        sleep(SECOND).await;
+        assert_eq!(backlog.ready("work").len(), ready - 1, "{program:?}");
+    }
+}
+
 /// Since 4.3, a message keeps the count of its rejections on the way through a queue with a TTL.
 #[tokio::test(start_paused = true)]
 async fn retries_by_rejection_do_not_replace_the_consumer() {
