@@ -82,7 +82,8 @@ pub enum ClientEvent {
     /// - A subscription with [`no_ack`](crate::Consume::no_ack) has ended with unread deliveries, was
     ///   given up while it started, has skipped a message that is too large, or was interrupted after
     ///   it had exceeded its [budget](crate::Consume::budget).
-    /// - Unread messages have gone back to a quorum queue, and have reached its delivery limit.
+    /// - Messages have gone back to a quorum queue at its delivery limit, because their channel has
+    ///   ended, or because the client could not save them.
     /// - The retention of a stream has removed unread messages.
     /// - A worker on a stream has stopped, and could not park a failed message.
     /// - A retry queue or parked queue that a worker has declared has vanished.

@@ -58,11 +58,10 @@ use crate::error::{Error, OneLine};
 /// channels, and at most a quarter of `channel_max`. It cannot do that for a single active
 /// consumer, or for an exclusive one whose queue may be auto-delete.
 ///
-/// After messages have gone back [near their delivery
-/// limit](crate::guide::losses#messages-near-their-delivery-limit), the next consumer starts with
-/// a prefetch of 1, unless it is exclusive and its queue may be auto-delete. That limit doubles
-/// whenever your program could take more, and your own returns with the first message that is not
-/// a redelivery. A new process does not know of the last one's faults, so it can only report a loss.
+/// While messages [near their delivery
+/// limit](crate::guide::losses#messages-near-their-delivery-limit) are at the head of a quorum
+/// queue, the subscription prefetches less. That limit doubles whenever you hold all its deliveries
+/// and ask for more, so a loop that collects a batch never waits for it in vain.
 ///
 /// # Without a prefetch limit
 /// If a subscription with acks [stalls its
