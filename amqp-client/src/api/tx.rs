@@ -54,7 +54,9 @@ impl TxChannel {
         match error {
             error if self.core.rolls_back() => error,
             CommitError::NotCommitted(cause) => CommitError::unknown(cause),
-            CommitError::Refused(closed) => CommitError::unknown(UsageError::ChannelClosed(closed)),
+            CommitError::Refused(refused) => {
+                CommitError::unknown(UsageError::ChannelClosed(refused.closed))
+            }
             CommitError::NotSent(cause) | CommitError::Unknown(cause) => {
                 CommitError::Unknown(cause)
             }

@@ -10,13 +10,12 @@ use super::consume::state::ConsumeState;
 use super::ids::Ids;
 use super::metrics::recorder::Recorder;
 use super::options::ClientOptions;
-use super::publish::full_queues::Gates;
 use super::publish::state::PublishState;
+use super::publish::transaction::Transactions;
 use super::publish::warnings::Warnings;
 use super::session::connections::{Connections, Handle};
 use super::topology::writer::Writer;
 use super::worker::obstacles::Obstacles;
-use crate::mutex::Mutex;
 
 /// Does not keep the client open, because the recovery task holds it.
 pub(super) struct Parts {
@@ -25,7 +24,7 @@ pub(super) struct Parts {
     pub(super) consume: Arc<ConsumeState>,
     pub(super) recorder: Arc<Recorder>,
     pub(super) obstacles: Arc<Obstacles>,
-    pub(super) transaction_gates: Arc<Mutex<Gates>>,
+    pub(super) transactions: Arc<Transactions>,
 }
 
 impl Parts {
@@ -50,7 +49,7 @@ impl Parts {
             consume,
             recorder,
             obstacles: Arc::default(),
-            transaction_gates: Arc::default(),
+            transactions: Arc::new(Transactions::new()),
         }
     }
 

@@ -27,7 +27,7 @@ pub use amqp_codec::link::TuneError;
 #[cfg(feature = "tokio")]
 pub use connect::{Attempt, AttemptError, ConnectError, Phase};
 #[cfg(feature = "tokio")]
-pub use handles::{CommitError, Error, ErrorKind, NotAcked, Operation};
+pub use handles::{CommitError, Error, ErrorKind, NotAcked, Operation, RefusedCommit};
 #[cfg(feature = "rustls")]
 pub(crate) use tls::NO_COMMON_ALGORITHM;
 #[cfg(feature = "tokio")]

@@ -117,8 +117,8 @@ async fn transaction(actor: &mut Actor, channel: &mut TxChannel, who: Who) -> bo
                 who.explain_usage(&world, "commit", &error);
                 TxEnd::NotCommitted
             }
-            Some(Err(CommitError::Refused(closed))) => {
-                who.explain(&world, "commit", &closed);
+            Some(Err(CommitError::Refused(refused))) => {
+                who.explain(&world, "commit", &refused.closed);
                 TxEnd::NotCommitted
             }
             Some(Err(CommitError::Unknown(error))) => {

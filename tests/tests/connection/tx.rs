@@ -118,9 +118,10 @@ async fn a_refused_publish_fails_the_commit(broker: &'static Broker) {
     let mut tx = tx_channel(&connection).await;
     publish(&mut tx, "full", 0..1).await;
     let error = soon("a refusal", tx.commit()).await.unwrap_err();
-    let CommitError::Refused(closed) = &error else {
+    let CommitError::Refused(refused) = &error else {
         panic!("{error:?}");
     };
+    let closed = &refused.closed;
     assert_eq!(closed.initiator, Initiator::Server);
     assert_eq!(closed.code, ReplyCode::PRECONDITION_FAILED);
     assert_eq!(closed.method, Some(MethodId::TX_COMMIT));

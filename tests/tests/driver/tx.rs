@@ -104,7 +104,9 @@ async fn commit_that_is_refused_and_one_that_was_never_reached() {
         };
         let (committed, ()) = tokio::join!(channel.commit(), server);
         match (method, committed.unwrap_err()) {
-            (MethodId::TX_COMMIT, CommitError::Refused(closed)) => assert_eq!(closed.code, code),
+            (MethodId::TX_COMMIT, CommitError::Refused(refused)) => {
+                assert_eq!(refused.closed.code, code)
+            }
             (
                 MethodId::BASIC_PUBLISH,
                 CommitError::NotCommitted(UsageError::ChannelClosed(closed)),

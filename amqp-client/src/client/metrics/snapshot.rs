@@ -57,14 +57,15 @@ pub struct Metrics {
     pub losses: u64,
 }
 
-/// The number of completed publishes, by outcome. Each publish is counted in exactly one field.
+/// The number of completed publishes, by outcome. Each publish is counted in one field. Only a
+/// message that a commit returns is counted twice: as `sent`, and then as `unroutable`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Outcomes {
     /// Publishes that the broker confirmed.
     pub confirmed: u64,
-    /// Publishes that [`FireAndForget`](crate::client::FireAndForget) or a [`Transaction`](crate::client::Transaction) sent without a
-    /// confirm.
+    /// Publishes that [`FireAndForget`](crate::client::FireAndForget) or a [`Transaction`](crate::client::Transaction) took without
+    /// waiting for a confirm.
     pub sent: u64,
     /// Publishes that failed with [`FailureReason::Unroutable`](crate::client::FailureReason::Unroutable).
     pub unroutable: u64,

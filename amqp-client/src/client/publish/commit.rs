@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::attempts::{Attempts, Destination};
 use super::decision::{Neighbours, Policy};
 use super::failure::FailureReason;
+use super::outcomes::PublishRecord;
 use super::state::PublishState;
 use crate::api::Committed;
 use crate::client::broker_errors::missed_exchanges;
@@ -63,6 +64,14 @@ impl Uncommitted {
             };
             settle(client, (exchange, key), Err(FailureReason::Unknown(reason)));
         }
+    }
+}
+
+/// Logs and counts each returned message as a publish that has failed.
+pub(in crate::client) fn report_returned(client: &PublishState, committed: &Committed) {
+    for returned in &committed.returned {
+        let mut record = PublishRecord::new(&client.recorder, &returned.publication);
+        record.failed(&FailureReason::unroutable(returned), &returned.publication);
     }
 }
 

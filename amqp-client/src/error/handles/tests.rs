@@ -58,7 +58,7 @@ fn an_error_does_not_repeat_its_source() {
              ended before the confirm came: closed by the transport: the transport failed: connection reset",
         ),
         (
-            CommitError::Refused(closed_by_reset()).into(),
+            CommitError::refused(closed_by_reset()).into(),
             "the commit failed (partial effect possible): the broker refused the commit: closed by the transport: the \
              transport failed: connection reset",
         ),
@@ -112,7 +112,7 @@ fn an_error_without_its_sources_has_the_text_of_the_broker() {
         ),
         (unsent.to_string(), "the message was not sent"),
         (
-            CommitError::Refused(closed()).to_string(),
+            CommitError::refused(closed()).to_string(),
             "the broker refused the commit",
         ),
     ] {

@@ -6,16 +6,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::runtime;
 
-/// Awaits `commit`. If the future is dropped after `is_sent` was set, a task goes on with it.
-/// Otherwise nobody would learn its effect, and the consumer's channel would have to close.
-pub(super) async fn finish_if_sent<F>(
+/// Awaits a commit, which gets a flag. If the future is dropped after the commit has set that flag,
+/// a task goes on with it.
+/// Otherwise only a part of it might take effect, and a consumer's channel would have to close.
+pub(in crate::client) async fn finish_if_sent<F>(
     runtime: runtime::Handle,
-    is_sent: Arc<AtomicBool>,
-    commit: F,
+    commit: impl FnOnce(Arc<AtomicBool>) -> F,
 ) -> F::Output
 where
     F: Future<Output: Send> + Send + 'static,
 {
+    let is_sent = Arc::<AtomicBool>::default();
+    let commit = commit(is_sent.clone());
     let mut guard = Guard {
         runtime,
         is_sent,

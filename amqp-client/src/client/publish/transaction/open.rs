@@ -1,0 +1,215 @@
+//! The channel of a `Transaction`, and what has been published since its last commit.
+//!
+//! A message normally goes to that channel at once. From the first one that
+//! [needs a confirm](confirmed), the client keeps the messages instead. At the commit they follow
+//! the others, so each queue gets its messages in order.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::{Transactions, warn_if_no_rollback};
+use crate::api::{Channel, Committed, TxChannel};
+use crate::client::publish::commit::Uncommitted;
+use crate::client::publish::confirmed;
+use crate::client::publish::failure::{FailureReason, NotSentReason};
+use crate::client::publish::full_queues::{FullQueues, Part};
+use crate::client::publish::held::Held;
+use crate::client::publish::publisher::Publisher;
+use crate::client::publish::state::PublishState;
+use crate::client::session::connections::Route;
+use crate::client::session::pool::{Pool, PublishChannel};
+use crate::client::topology::routing::Patience;
+use crate::driver::{self, Yielding};
+use crate::error::{CommitError, Error, NotSent};
+use crate::message::{IdOrigin, Publication};
+use crate::proto::Behaviour;
+
+pub(super) struct Open {
+    pub(super) channel: PublishChannel<TxChannel>,
+    pub(super) route: Route<'static>,
+    broker: Behaviour,
+    pool: Arc<Pool>,
+    /// The messages that the channel has sent.
+    sent: Uncommitted,
+    /// Those of them that are for queues which may be full.
+    limited: Part,
+    /// The messages that wait for the commit, for a confirm or because the broker may not roll back.
+    held: Held,
+}
+
+/// A commit owns its state, because it can go on without its caller.
+pub(super) struct Commit {
+    pub(super) publisher: Publisher,
+    pub(super) shared: Arc<Transactions>,
+    pub(super) open: Open,
+    pub(super) full_queues: FullQueues,
+}
+
+impl Open {
+    pub(super) async fn new(
+        client: &PublishState,
+        route: Route<'static>,
+    ) -> Result<Self, FailureReason> {
+        let open = |pool: Arc<Pool>| async move {
+            let channel = pool.publishing_channel().await?;
+            let broker = pool.connection.broker();
+            Ok::<_, Error>(Open {
+                channel: channel.select(Channel::tx_select).await?,
+                route,
+                broker,
+                pool,
+                sent: Uncommitted::default(),
+                limited: Part::without_acks(broker),
+                held: Held::default(),
+            })
+        };
+        let opened = client.connections.on_connection(route, open).await;
+        opened.map_err(|error| client.why_no_channel(error))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.sent.is_empty() && self.held.is_empty()
+    }
+
+    /// Sends a message, or keeps it for the commit.
+    pub(super) async fn add(
+        &mut self,
+        client: &PublishState,
+        publication: &Publication,
+        origin: IdOrigin,
+    ) -> Result<(), FailureReason> {
+        warn_if_no_rollback(self.broker);
+        if !self.broker.rolls_back
+            || !self.held.is_empty()
+            || client.topology.may_reach_quorum(publication)
+        {
+            self.yield_to_other_tasks().await;
+            self.channel.check(publication).map_err(NotSent::Usage)?;
+            return self.held.push(publication, origin);
+        }
+
+        // A channel that has ended need not wait for the disk.
+        if self.channel.low_disk.is_low() {
+            self.channel.check(publication).map_err(NotSent::Usage)?;
+        }
+        client
+            .send_unconfirmed(&self.channel, publication, Patience::Missing)
+            .await?;
+        self.sent.add(publication);
+        self.limited.add(client, publication);
+        Ok(())
+    }
+
+    /// A loop of publishes that send nothing would otherwise keep its thread for itself.
+    async fn yield_to_other_tasks(&self) {
+        let yielding = Yielding::default();
+        let connection = || Some(self.pool.connection.shared());
+        poll_fn(|cx| yielding.poll(cx, driver::Patience::Publishing, connection)).await;
+        tokio::task::consume_budget().await;
+    }
+
+    /// Returns why a later message of the transaction was not sent. A transaction does not outlive
+    /// its connection, so the client may be connected again by now.
+    pub(super) fn explain(&self, client: &PublishState, reason: FailureReason) -> FailureReason {
+        let (FailureReason::NotSent(NotSentReason::Disconnected), Some(closed)) =
+            (&reason, self.channel.close_reason())
+        else {
+            return reason;
+        };
+        // The caller may roll back, and never commit.
+        self.sent.failed(client, &closed);
+        let text = "the transaction was lost with its connection".to_owned();
+        FailureReason::NotSent(match client.connections.pool_now() {
+            Some(_) => NotSentReason::NoChannel(Arc::new(Error::closed_because(text, &closed))),
+            None => client.why_no_connection(),
+        })
+    }
+
+    /// Fails if the channel has ended, and the transaction with it.
+    fn check(&self, held: &Held) -> Result<(), CommitError> {
+        let first = held.publications().next();
+        let checked = first.map_or(Ok(()), |first| self.channel.check(first));
+        checked.map_err(CommitError::NotCommitted)
+    }
+
+    /// Sends `held` on the channel too, and commits it.
+    async fn commit(
+        &mut self,
+        client: &PublishState,
+        held: &Held,
+    ) -> Result<Committed, CommitError> {
+        self.check(held)?;
+        for publication in held.publications() {
+            self.sent.add(publication);
+        }
+        let sent = held.send(client, &self.channel).await;
+        sent.map_err(|failure| CommitError::unknown(Error::other(failure)))?;
+
+        let committed = self.channel.commit().await?;
+        self.channel.note_success();
+        std::mem::take(&mut self.sent).committed(client, &committed);
+        Ok(committed)
+    }
+}
+
+impl Commit {
+    /// Sets `is_sent` at the moment from which a drop of the future would leave a part undone.
+    pub(super) async fn run(&mut self, is_sent: &AtomicBool) -> Result<Committed, CommitError> {
+        let held = [std::mem::take(&mut self.open.held)];
+        let result = match confirmed::is_needed(&self.publisher.client, &held) {
+            true => Box::pin(self.with_confirms(&held, is_sent)).await,
+            false => self.in_transaction(&held[0]).await,
+        };
+        if let (Err(_), Some(closed)) = (&result, self.open.channel.close_reason()) {
+            self.open.sent.failed(&self.publisher.client, &closed);
+        }
+        result
+    }
+
+    async fn in_transaction(&mut self, held: &Held) -> Result<Committed, CommitError> {
+        self.look_for_room(held).await?;
+        self.open.commit(&self.publisher.client, held).await
+    }
+
+    async fn with_confirms(
+        &mut self,
+        held: &[Held; 1],
+        is_sent: &AtomicBool,
+    ) -> Result<Committed, CommitError> {
+        let _delays_close = self.shared.running.subscribe();
+        self.open.check(&held[0])?;
+        confirmed::check(&self.publisher.client, &self.shared.precheck, held).await?;
+        self.look_for_room(&held[0]).await?;
+        self.open.check(&held[0])?;
+
+        is_sent.store(true, Ordering::Relaxed);
+        let (publisher, precheck) = (&self.publisher, &self.shared.precheck);
+        if self.open.sent.is_empty() {
+            return Ok(confirmed::send(publisher, precheck, held).await?);
+        }
+        let mut committed = self
+            .open
+            .commit(&publisher.client, &Held::default())
+            .await?;
+        let rest = confirmed::send(publisher, precheck, held).await;
+        let rest = rest.map_err(|failed| failed.error.after_partial_effect())?;
+        committed.returned.extend(rest.returned);
+        Ok(committed)
+    }
+
+    async fn look_for_room(&mut self, held: &Held) -> Result<(), CommitError> {
+        let client = &self.publisher.client;
+        let open = &mut self.open;
+        let sent = std::mem::replace(&mut open.limited, Part::without_acks(open.broker));
+        let parts = [sent, Part::of(client, held)];
+        let gates = &self.shared.gates;
+        match (self.full_queues.check(client, &open.pool, gates, &parts)).await {
+            // The commit itself reports a channel that has ended.
+            Err(refusal) if open.channel.close_reason().is_none() => {
+                Err(CommitError::not_sent(refusal.error))
+            }
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
+}
