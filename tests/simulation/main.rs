@@ -188,6 +188,7 @@ fn services_hold_their_invariants() {
         ("stopped", 8),
         ("acks committed", 10),
         ("acks not committed", 6),
+        ("results confirmed", 4),
         ("unknown commit with effect", 2),
         ("prefetch limit reached", 15),
         ("prefetch changed", 7),

@@ -16,6 +16,7 @@ const DECLARE: u128 = 1;
 const BIND: u128 = 1;
 const CONFIRM: u128 = 1;
 const COMMIT: u128 = 1;
+const ROLLBACK: u128 = 1;
 const GET: u128 = 1;
 /// With basic.qos, whose reply nothing waits for.
 const CONSUME: u128 = 1;
@@ -273,22 +274,31 @@ pub(super) fn rows() -> Vec<Row> {
         row!(client::commit_next_steps_into_a_nearly_full_queue)
             .round_trips(OPEN + DECLARE + SUBSCRIBE + SELECT + 360 * COMMIT + UNSUBSCRIBE_TX)
             .round_trips(OPEN + 180 * ASK_LENGTH)
+            .round_trips(OPEN + SELECT + 180 * CONFIRM)
+            .sends(PUBLISHER)
             .sends(QUEUE)
             .sends(CONSUMER)
             .sends("tx.select, 180 basic.publish, 360 basic.ack, 362 tx.commit")
             .sends("channel.open, 180 queue.declare")
-            .peak_channels(2),
+            .peak_channels(3),
         row!(client::commit_a_large_result_and_299_small_ones)
-            .round_trips(OPEN + DECLARE + OPEN + SELECT + OPEN + 300 * (ASK_LENGTH + COMMIT))
+            .round_trips(OPEN + DECLARE + OPEN + SELECT + OPEN + 300 * ASK_LENGTH)
+            .round_trips(OPEN + SELECT + 300 * CONFIRM)
+            .sends(PUBLISHER)
             .sends(QUEUE)
-            .sends("channel.open, tx.select, 300 basic.publish, 300 tx.commit")
+            .sends("channel.open, tx.select, 300 basic.publish")
             .sends("channel.open, 300 queue.declare")
-            .peak_channels(2),
+            .peak_channels(3),
+        // The first commit of several messages tries out whether the broker takes their size.
         row!(client::commit_5_times_into_ten_queues_with_limits)
-            .round_trips(OPEN + DECLARE + OPEN + SELECT + OPEN + 5 * (ASK_LENGTH + COMMIT))
+            .round_trips(OPEN + DECLARE + OPEN + SELECT + OPEN + 5 * ASK_LENGTH)
+            .round_trips(OPEN + SELECT + ROLLBACK)
+            .sends("channel.open, tx.select, basic.publish, tx.rollback")
+            .round_trips(OPEN + SELECT + 5 * CONFIRM)
+            .sends(PUBLISHER)
             .sends("10 channel.open, 10 queue.declare")
-            .sends("channel.open, tx.select, 50 basic.publish, 5 tx.commit")
+            .sends("channel.open, tx.select, 50 basic.publish")
             .sends("10 channel.open, 50 queue.declare")
-            .peak_channels(11),
+            .peak_channels(12),
     ]
 }

@@ -509,7 +509,20 @@ impl<'a> Excuses<'a> {
             // RobustMQ applies each method at once.
             "part of an unknown commit on RobustMQ"
                 if commit.told == Told::Unknown && self.plan.version == Version::RobustMq;
+            // The results are confirmed one by one, before the acks are committed.
+            "part of an unknown commit with confirms"
+                if commit.told == Told::Unknown && self.plan.confirms_results
+                    && self.has_met_fault(commit);
         }
+    }
+
+    fn has_met_fault(&self, commit: &Commit) -> bool {
+        let span: Option<Span> = commit.at_broker.clone();
+        span.is_some_and(|span| {
+            let span = *span.start()..=span.end() + FLIGHT;
+            self.error(commit.service, Some(commit.queue), span)
+                .is_some()
+        })
     }
 
     /// For a result of this commit whose message has stayed in its queue.

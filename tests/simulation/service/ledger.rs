@@ -146,6 +146,8 @@ pub(super) struct Channel {
 }
 
 pub(super) struct Commit {
+    pub(super) service: usize,
+    pub(super) queue: usize,
     pub(super) reader: u64,
     /// The messages that it acks. It publishes one result for each.
     pub(super) acked: Vec<usize>,

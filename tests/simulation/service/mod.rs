@@ -101,6 +101,7 @@ pub(crate) const REACHED: &[&str] = &[
     "reply",
     "restart",
     "result for a missing exchange",
+    "results confirmed",
     "retry",
     "sent again in order",
     "service dropped",

@@ -46,6 +46,8 @@ pub(super) struct Plan {
     pub(super) impatience: u32,
     /// Whether each publish that gets a confirm or a commit is mandatory.
     pub(super) is_strict: bool,
+    /// Whether the topologies show that the results go to a quorum queue, so that they get confirms.
+    pub(super) confirms_results: bool,
     pub(super) queues: Vec<Queue>,
     /// The first one outlives the faults. The others come and go.
     pub(super) services: Vec<Vec<Role>>,
@@ -212,6 +214,7 @@ impl Plan {
             faults: random.pick(&[0, 0, 1, 1, 2, 3, 5]),
             impatience: random.pick(&[0, 50, 250]),
             is_strict: random.chance(500),
+            confirms_results: false,
             queues,
             services,
         };
@@ -249,6 +252,7 @@ impl Plan {
                 let stay = random.pick(&[Stay::Lasting, Stay::Passing]);
                 roles.push(Role::Relay(number, stay));
             }
+            self.confirms_results = random.chance(500);
         }
     }
 
@@ -382,10 +386,14 @@ impl Plan {
         let queues = self.queues.iter().filter(|it| it.is_for(service));
         // An empty declaration would not wait for the connection.
         let known = ExchangeDeclare::new("amq.direct", ExchangeKind::Direct).passive();
-        let start = match self.queues.iter().any(|it| it.is_foreign) {
+        let mut start = match self.queues.iter().any(|it| it.is_foreign) {
             true => Topology::new().exchange(known),
             false => Topology::new(),
         };
+        if self.confirms_results {
+            let results = QueueDeclare::new(RESULTS).durable();
+            start = start.queue(results.queue_type(QueueType::Quorum));
+        }
         queues.fold(start, |topology, queue| queue.add_to(topology))
     }
 }

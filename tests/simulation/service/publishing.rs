@@ -206,7 +206,7 @@ async fn forget(user: &mut User, messages: Vec<(usize, Publication)>) {
 /// Makes up to five, at such a pace that about `steps` would fit into the busy time.
 pub(super) async fn transactions(mut user: User, queue: usize, steps: u64) {
     let mut last_commit: Option<u64> = None;
-    let mut transaction = user.client.transaction();
+    let mut transaction = user.client.transaction().not_mandatory();
     let is_mandatory = user.stage.plan.is_strict || user.random.chance(300);
     for _ in 0..5 {
         user.begin("a transaction");
@@ -247,6 +247,7 @@ pub(super) async fn transactions(mut user: User, queue: usize, steps: u64) {
             match commit.await {
                 Some(Ok(committed)) => {
                     user.stage.saw("committed");
+                    user.service.tally().published.unroutable += committed.returned.len() as u64;
                     returned.extend(
                         committed
                             .returned

@@ -129,6 +129,8 @@ async fn commit(user: &mut User, batch: Vec<TxDelivery>, queue: usize, reader: u
     }
     stage.note(format_args!("commit {number} acks {acked:?}"));
     stage.ledger().commits.push(Commit {
+        service: user.service.number,
+        queue,
         reader,
         acked: acked.clone(),
         told: Told::Unknown,
@@ -149,6 +151,7 @@ async fn commit(user: &mut User, batch: Vec<TxDelivery>, queue: usize, reader: u
     {
         Some(Ok(committed)) if committed.returned.is_empty() => Told::Committed,
         Some(Ok(committed)) => {
+            user.service.tally().published.unroutable += committed.returned.len() as u64;
             user.failed("a result", &committed.returned.len());
             Told::Unknown
         }
@@ -206,6 +209,9 @@ pub(super) fn judge(stage: &Stage) {
             stage.fault(format_args!(
                 "commit {number} of {acked:?} is {told:?}, but has the results {found:?}"
             ));
+        }
+        if plan.confirms_results && !found.is_empty() {
+            stage.saw("results confirmed");
         }
         if !acked.is_empty() {
             stage.saw(match (told, found.is_empty()) {

@@ -275,7 +275,7 @@ impl Transfers {
         if let Some(commit) = self.results.remove(&publish.message.frame)
             && matches!(
                 publish.state,
-                PublishState::Committed | PublishState::Unknown
+                PublishState::Committed | PublishState::Acked | PublishState::Unknown
             )
             && let Some(span) = &mut stage.ledger().commits[commit].at_broker
         {

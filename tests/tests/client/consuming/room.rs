@@ -187,7 +187,9 @@ async fn an_unseen_overflow_holds_back_an_old_subscription_but_no_new_one(stage:
                 .unwrap();
             checked.commit().await.unwrap_err();
         }
-        let mut new = jobs(stage, &client, 1).await;
+        // The queue rejects the channel for confirms too, which all commits of a client share.
+        let other = declare(out.client().await, [&out]).await;
+        let mut new = jobs(stage, &other, 1).await;
         assert!(fits([forward(&mut new, "", &out.name).await]).await);
         let rest = sorted(out.rest().await);
         assert_eq!((rest.len(), &rest[45..]), (46, &[50][..]));

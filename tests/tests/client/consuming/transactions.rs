@@ -443,7 +443,7 @@ async fn a_returned_message_is_reported_and_its_queue_comes_back() {
     let delivery = forward(&mut subscription, "", "out").await;
     let returned = delivery.commit(Ack).await.unwrap().returned;
     assert_eq!(returned[0].publication.message.body(), "tea");
-    assert_eq!(log.count("no queue takes a committed message"), 1);
+    assert_eq!(log.count("no queue takes the message"), 1);
     sleep(Duration::from_secs(1)).await;
     assert!(broker.queue("out").exists());
     let metrics = client.metrics();

@@ -143,15 +143,17 @@ async fn a_message_that_the_delayed_message_plugin_holds_back_is_not_mandatory()
 #[tokio::test]
 async fn a_transaction_warns_once_of_a_queue_that_can_drop_its_messages() {
     let limited = |queue_type| {
-        let queue = QueueDeclare::new("short").durable().queue_type(queue_type);
+        let queue = QueueDeclare::new("short").durable();
+        let queue = Option::into_iter(queue_type).fold(queue, QueueDeclare::queue_type);
         queue.max_length(3).overflow(QueueOverflow::RejectPublish)
     };
     for (queue_type, exchange, key, warnings) in [
-        (QueueType::Quorum, "", "short", 1),
-        (QueueType::Quorum, "outer", "", 1),
-        (QueueType::Quorum, "", "work", 0),
-        (QueueType::Quorum, "x0", "", 0),
-        (QueueType::Classic, "", "short", 0),
+        (None, "", "short", 1),
+        (None, "outer", "", 1),
+        (None, "", "work", 0),
+        (None, "x0", "", 0),
+        (Some(QueueType::Quorum), "", "short", 0),
+        (Some(QueueType::Classic), "", "short", 0),
     ] {
         let (_broker, client) = stage().await;
         let topology = (exchanges(1).queue(limited(queue_type)))

@@ -20,7 +20,7 @@ pub(super) struct Program {
     pub(super) client: Client,
     /// One for each service.
     pub(super) queues: Vec<Queue>,
-    /// Takes what the handlers publish. Only the audit reads it.
+    /// Takes what the handlers publish. Only the audit reads it. Commits into a quorum queue get confirms.
     pub(super) results: Queue,
     history: Arc<Mutex<History>>,
 }
@@ -46,7 +46,7 @@ impl Program {
                 None => (0..rng.u8(2..=4)).map(|_| random_queue(rng)).collect(),
                 Some(_) => placing::queues(),
             },
-            results: Queue::private(Kind::Classic),
+            results: Queue::private(rng.choice([Kind::Classic, Kind::Quorum]).unwrap()),
             history,
         };
         if let Some(node) = node {

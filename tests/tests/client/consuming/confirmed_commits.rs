@@ -1,0 +1,310 @@
+//! Commits whose messages get confirms, because a transaction could drop them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use amqp_broker::{Broker, Version};
+use amqp_client::QueueType::{Classic, Quorum};
+use amqp_client::client::Verdict::Ack;
+use amqp_client::client::{FailureReason, NotSentReason, Transaction};
+use amqp_client::codec::MethodId;
+use amqp_client::prelude::*;
+use amqp_tests::Log;
+use futures_util::FutureExt;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::queue::*;
+use super::transactions::{forward, with_room};
+use crate::support::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A broker in memory, and a client whose topology has the classic queues `in` and `classic`, and
+/// the quorum queue `quorum`. The exchange `both` leads to the last two.
+async fn stage() -> (Arc<Broker>, Client) {
+    let broker = Broker::builder().version(Version::V4_3);
+    let broker = Arc::new(broker.start().await.unwrap());
+    let client = connect(over_pipes(quick(ConnectOptions::new()), broker.clone())).await;
+    let topology = Topology::new()
+        .queue(queue("in", Classic))
+        .queue(queue("classic", Classic))
+        .queue(queue("quorum", Quorum))
+        .exchange(ExchangeDeclare::new("both", "fanout").durable())
+        .binding(Binding::queue("classic").to("both"))
+        .binding(Binding::queue("quorum").to("both"));
+    client.declare(topology).await.unwrap();
+    (broker, client)
+}
+
+fn queue(name: &str, kind: QueueType) -> QueueDeclare {
+    QueueDeclare::new(name).durable().queue_type(kind)
+}
+
+fn stored(broker: &Broker, queue: &str) -> Vec<u32> {
+    let messages = broker.queue(queue).messages();
+    Vec::from_iter(messages.iter().map(|message| number(message.body())))
+}
+
+/// Publishes the numbers from 0, one for each of these queues, or for the exchange `both`.
+async fn begin(client: &Client, destinations: &[&str]) -> Transaction {
+    let mut transaction = client.transaction();
+    for (number, key) in destinations.iter().enumerate() {
+        let exchange = if *key == "both" { key } else { "" };
+        let publish = transaction.publish(exchange, *key, Message::new(number.to_string()));
+        publish.await.unwrap();
+    }
+    transaction
+}
+
+/// The client does not know the limit, as if a policy had set it.
+#[tokio::test]
+async fn no_commit_succeeds_without_its_message_on_v4_3() {
+    let stage = amqp_tests::Version::V4_3;
+    let commit_until_full = async |has_acks: bool| {
+        let input = Queue::new(stage, Classic).await;
+        let out = Queue::with(stage, Quorum, |queue| with_room(queue, 3)).await;
+        input.fill(0..10).await;
+        let options = ConnectOptions::try_from(input.uri()).unwrap();
+        let client = connect(quick(options.rpc_deadline(3 * SECOND))).await;
+        let topology = Topology::new().queue(queue(&out.name, Quorum)).passive();
+        client.declare(topology).await.unwrap();
+
+        let mut jobs = client.consume_tx(input.consume()).await.unwrap();
+        let mut committed = Vec::new();
+        for number in 0..10 {
+            let result = match has_acks {
+                true => forward(&mut jobs, "", &out.name).await.commit(Ack).await,
+                false => {
+                    let mut transaction = client.transaction();
+                    let message = Message::new(number.to_string());
+                    transaction.publish("", &out.name, message).await.unwrap();
+                    transaction.commit().await
+                }
+            };
+            if result.is_err() {
+                break;
+            }
+            committed.push(number);
+        }
+        client.close().await.unwrap();
+
+        // The queue can take the message that it rejects, or one more.
+        let stored = out.rest().await;
+        assert!(
+            committed.len() >= 3 && stored.starts_with(&committed),
+            "{committed:?} {stored:?}"
+        );
+        let acked = if has_acks { committed.len() } else { 0 };
+        input.until_ready(10 - acked as u32).await;
+    };
+    tokio::join!(commit_until_full(true), commit_until_full(false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_result_that_is_rejected_keeps_its_delivery_until_it_is_stored() {
+    let (broker, client) = stage().await;
+    assert!(broker.queue("in").put("7"));
+    let nacks = broker.on_publish("quorum").nack().always();
+    let mut jobs = client.consume_tx(Consume::new("in")).await.unwrap();
+    let result = forward(&mut jobs, "", "quorum").await.commit(Ack).await;
+    assert!(matches!(result, Err(CommitError::Unknown(_))), "{result:?}");
+    assert_eq!(broker.queue("in").unacked(), 1);
+
+    nacks.release();
+    let result = forward(&mut jobs, "", "quorum").await.commit(Ack).await;
+    assert!(result.unwrap().returned.is_empty());
+    assert_eq!(stored(&broker, "quorum"), [7]);
+    assert_eq!(broker.queue("in").unacked(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cut_before_the_ack_duplicates_the_result() {
+    let (broker, client) = stage().await;
+    assert!(broker.queue("in").put("7"));
+    let mut jobs = client.consume_tx(Consume::new("in")).await.unwrap();
+    broker.clients()[0].cut_at(MethodId::BASIC_ACK);
+    let result = forward(&mut jobs, "", "quorum").await.commit(Ack).await;
+    assert!(matches!(result, Err(CommitError::Unknown(_))), "{result:?}");
+
+    let result = forward(&mut jobs, "", "quorum").await.commit(Ack).await;
+    assert!(result.unwrap().returned.is_empty());
+    assert_eq!(stored(&broker, "quorum"), [7, 7]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_results_than_a_transaction_takes_are_committed() {
+    let (broker, client) = stage().await;
+    assert!(broker.queue("in").put("7"));
+    let mut jobs = client.consume_tx(Consume::new("in")).await.unwrap();
+    let mut job = jobs.next().await.unwrap();
+    for _ in 0..10_001 {
+        job.publish("", "classic", Message::new("1")).unwrap();
+    }
+    assert!(job.commit(Ack).await.unwrap().returned.is_empty());
+    assert_eq!(broker.queue("classic").ready(), 10_001);
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_deliveries_go_on_while_one_result_needs_a_deleted_queue() {
+    let (broker, client) = stage().await;
+    let gone = Topology::new()
+        .queue(queue("gone", Classic))
+        .binding(Binding::queue("gone").to("both"));
+    broker.queue("gone").declare();
+    client.declare(gone.passive()).await.unwrap();
+    broker.queue("gone").delete();
+    broker.clients()[0].cut();
+    sleep(10 * SECOND).await;
+
+    (0..5).for_each(|number| assert!(broker.queue("in").put(number.to_string())));
+    let mut jobs = client.consume_tx(Consume::new("in")).await.unwrap();
+    let began = Instant::now();
+    let result = forward(&mut jobs, "both", "").await.commit(Ack).await;
+    assert!(matches!(result, Err(CommitError::NotSent(_))), "{result:?}");
+    for _ in 1..5 {
+        drop(
+            forward(&mut jobs, "", "quorum")
+                .await
+                .commit(Ack)
+                .await
+                .unwrap(),
+        );
+    }
+    assert_eq!(stored(&broker, "quorum"), [1, 2, 3, 4]);
+    assert!(began.elapsed() < SECOND);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_commit_gives_its_results_back() {
+    let (broker, client) = stage().await;
+    assert!(broker.queue("in").put("7"));
+    broker.on_publish("classic").nack().once();
+    let mut jobs = client.consume_tx(Consume::new("in")).await.unwrap();
+    let result = forward(&mut jobs, "", "classic").await.commit(Ack).await;
+    let Err(CommitError::Refused(refused)) = result else {
+        panic!("{result:?}");
+    };
+    assert_eq!(stored(&broker, "classic"), [0; 0]);
+
+    for publication in refused.publications {
+        client.publisher().publish_again(publication).await.unwrap();
+    }
+    assert_eq!(stored(&broker, "classic"), [7]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_keeps_its_order_and_shows_nothing_before_its_commit() {
+    let (broker, client) = stage().await;
+    let destinations = ["classic", "both", "classic", "quorum"];
+    begin(&client, &destinations).await.rollback();
+    let mut transaction = begin(&client, &destinations).await;
+    sleep(SECOND).await;
+    assert_eq!(
+        broker.queue("classic").ready() + broker.queue("quorum").ready(),
+        0
+    );
+
+    assert!(transaction.commit().await.unwrap().returned.is_empty());
+    assert_eq!(stored(&broker, "classic"), [0, 1, 2]);
+    assert_eq!(stored(&broker, "quorum"), [1, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_with_a_message_that_the_broker_refuses_stores_nothing() {
+    let (broker, client) = stage().await;
+    let foreign = Message::new("9").user_id("another");
+    for (exchange, refused) in [("missing", Message::new("9")), ("", foreign)] {
+        let mut transaction = begin(&client, &["classic", "quorum"]).await;
+        transaction
+            .publish(exchange, "quorum", refused)
+            .await
+            .unwrap();
+        let result = transaction.commit().await;
+        assert!(
+            matches!(result, Err(CommitError::NotCommitted(_))),
+            "{result:?}"
+        );
+    }
+    assert_eq!(
+        broker.queue("classic").ready() + broker.queue("quorum").ready(),
+        0
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_that_is_stored_in_part_is_unknown() {
+    let (broker, client) = stage().await;
+    broker.on_publish("quorum").nack().always();
+    let result = begin(&client, &["classic", "quorum"]).await.commit().await;
+    assert!(matches!(result, Err(CommitError::Unknown(_))), "{result:?}");
+    assert_eq!(stored(&broker, "classic"), [0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn neither_a_close_nor_a_drop_cuts_a_commit_in_two() {
+    for is_dropped in [false, true] {
+        let (broker, client) = stage().await;
+        broker.on_publish("classic").delay(SECOND).once();
+        broker.on_publish("quorum").delay(SECOND).once();
+        let mut transaction = begin(&client, &[&["classic"], &["quorum"; 2000][..]].concat()).await;
+        let close = async {
+            sleep(SECOND / 2).await;
+            client.close().await.unwrap();
+        };
+        let limit = if is_dropped { SECOND / 4 } else { 60 * SECOND };
+        let (result, ()) = tokio::join!(timeout(limit, transaction.commit()), close);
+        assert_eq!(
+            result.map(|result| result.is_ok()).ok(),
+            (!is_dropped).then_some(true)
+        );
+        assert_eq!(stored(&broker, "quorum"), Vec::from_iter(1..=2000));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_keeps_at_most_64_mib_and_lets_other_tasks_run() {
+    let (_broker, client) = stage().await;
+    let large = Message::new(vec![0; 1 << 20]);
+    for (key, accepted) in [("quorum", 64), ("classic", 70)] {
+        let mut transaction = client.transaction();
+        for count in 1..=70 {
+            let result = transaction.publish("", key, large.clone()).await;
+            let reason = result.err().map(|failure| failure.reason);
+            let is_full = matches!(reason, Some(FailureReason::NotSent(NotSentReason::Full)));
+            assert_eq!(is_full, count > accepted, "{key} {count}: {reason:?}");
+        }
+    }
+
+    let mut transaction = begin(&client, &["quorum"]).await;
+    let publish_many = async {
+        for _ in 0..1000 {
+            transaction
+                .publish("", "quorum", message("1"))
+                .await
+                .unwrap();
+        }
+    };
+    assert!(publish_many.now_or_never().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unroutable_message_is_returned_logged_and_counted() {
+    let (broker, client) = stage().await;
+    for (count, first) in [(1, "classic"), (2, "quorum")] {
+        let log = Log::of_this_thread(tracing::Level::WARN);
+        let committed = begin(&client, &[first, "mistyped"]).await.commit().await;
+        let returned = committed.unwrap().returned;
+        assert_eq!(returned.len(), 1);
+        assert_eq!(returned[0].publication.routing_key, "mistyped");
+        assert_eq!(log.count("routing_key=mistyped"), 1);
+        assert_eq!(client.metrics().published.unroutable, count);
+        assert_eq!(stored(&broker, first), [0]);
+    }
+
+    let mut transaction = client.transaction().not_mandatory();
+    transaction
+        .publish("", "mistyped", message("1"))
+        .await
+        .unwrap();
+    assert!(transaction.commit().await.unwrap().returned.is_empty());
+}
