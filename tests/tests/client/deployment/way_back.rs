@@ -21,6 +21,7 @@ on_each_stage!(
     a_user_with_few_permissions_retries_and_replays,
     the_definitions_of_the_guide_keep_the_keys,
     what_release_0_1_9_has_stored_is_handled,
+    the_alternate_exchange_of_a_policy_takes_no_retry,
 );
 
 const GUIDE: &str = include_str!("../../../../amqp-client/guide/retries.md");
@@ -114,6 +115,21 @@ async fn a_dead_letter_exchange_gets_a_retry_by_its_first_keys(stage: Stage) {
 }
 
 /// These users cannot keep the keys, so the dead-letter exchange is bound by the queue's name.
+async fn the_alternate_exchange_of_a_policy_takes_no_retry(stage: Stage) {
+    let policy = json!({"vhost": "/", "name": "unrouted", "pattern": "^orders", "priority": 0,
+                        "apply-to": "exchanges", "definition": {"alternate-exchange": "amq.fanout"}});
+    let definitions =
+        json!({"policies": [policy], "bindings": [binding("amq.fanout", "", "copy")]});
+    let shop = shop(stage, definitions, "new").await;
+    let (running, _) = failing(shop.app.worker("orders").retries(1, DELAY)).await;
+    let delete = QueueDelete::new("orders.retry.101");
+    shop.channel().await.queue_delete(delete).await.unwrap();
+
+    shop.publish("sales", "new", message("tea")).await;
+    shop.until_length("orders.parked", 1).await;
+    running.stop().await;
+}
+
 async fn a_user_with_few_permissions_retries_and_replays(stage: Stage) {
     let released: Value = serde_json::from_str(RELEASED_DEFINITIONS).unwrap();
     let may_not_bind = permissions(".*", r"^(amq\.default|.*\.retry\.\d+)?$");
