@@ -5,7 +5,7 @@
 //! head of the queue, the subscription prefetches only what its reader keeps up with:
 //!
 //! ```text
-//!          the start, if a requeue would count
+//!          a start that cannot afford a requeue
 //!   Off ---------------------------------------> Precaution(1, 2, 4, ..)
 //!    |                                                     |
 //!    |    a suspect arrives, or a consumer ends            |
@@ -71,6 +71,14 @@ pub(super) enum Decision {
     HandOut(Treatment),
     /// Keep it, requeue the other unread messages, and replace the consumer.
     Isolate,
+}
+
+/// How a low prefetch rises.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Growth {
+    Double,
+    /// To the application's limit, because each further step would keep one more channel open.
+    AtOnce,
 }
 
 /// A message that has been delivered before, and the consumer that has got it.
@@ -156,11 +164,12 @@ impl Guard {
 
     // ----- consumers -----
 
-    /// The first consumer is about to start. A single active consumer would lose the queue when its
-    /// prefetch rises. At a stop, the first message can count twice, which only batches justify if
-    /// the limit is very low.
+    /// The first consumer is about to start. A low start has a price in every run: a later consumer
+    /// gets its whole prefetch on top of the first message, that message can count twice at a stop,
+    /// and a single active consumer would lose the queue. Only batches or a low limit justify that.
     pub(super) fn starting(&mut self, limit: &DeliveryLimit) {
-        let is_worthwhile = !limit.is_very_low() || self.acks == Acks::InBatches;
+        let is_worthwhile =
+            self.acks == Acks::InBatches || (limit.is_below_default() && !limit.is_very_low());
         if self.state == State::Off
             && limit.is_known_to_count_requeues()
             && is_worthwhile
@@ -176,6 +185,8 @@ impl Guard {
 
     /// A consumer has ended. `highest_count` is that of its unread messages.
     pub(super) fn consumer_ended(&mut self, highest_count: Option<u64>, limit: &DeliveryLimit) {
+        // The handler of that message may never return.
+        self.alone = None;
         // The next consumer may find a queue of another type.
         self.explanation
             .take_if(|explanation| *explanation == Explanation::ClassicQueue);
@@ -196,11 +207,14 @@ impl Guard {
     }
 
     /// The reader needs more deliveries than a consumer with this prefetch limit gets.
-    pub(super) fn prefetch_is_too_low(&mut self, low: u16) {
+    pub(super) fn prefetch_is_too_low(&mut self, low: u16, growth: Growth) {
         if let State::Precaution(prefetch) | State::Low(prefetch) = &mut self.state
             && *prefetch == low
         {
-            *prefetch = low.saturating_mul(2);
+            *prefetch = match growth {
+                Growth::Double => low.saturating_mul(2),
+                Growth::AtOnce => u16::MAX,
+            };
         }
     }
 

@@ -5,7 +5,7 @@
 
 use slab::Slab;
 
-use super::guard::Guard;
+use super::guard::{Growth, Guard};
 use super::prefetch::{Prefetch, PrefetchEvent};
 
 /// Names a consumer of the subscription, from [`Window::add`] until [`Window::remove`].
@@ -16,9 +16,11 @@ pub(super) struct ConsumerKey(usize);
 pub(super) struct Window {
     pub(super) prefetch: Prefetch,
     pub(super) guard: Guard,
-    /// How many consumers may be replaced because of messages that are too large. The channel of
-    /// each stays open, or its messages would come again.
+    /// How many replaced consumers may keep their channels open, for messages that are too large or
+    /// that the application holds.
     pub(super) spare_channels: usize,
+    /// Whether a consumer may be replaced because of messages that are too large.
+    pub(super) passes_oversized: bool,
     consumers: Slab<Tally>,
     /// The deliveries that the application holds, and that the broker has not taken back.
     held: u64,
@@ -101,8 +103,16 @@ impl Window {
         let low = tally.prefetch;
         let before = self.limit();
         self.prefetch.note(PrefetchEvent::TooLow(low));
-        self.guard.prefetch_is_too_low(low);
+        self.guard.prefetch_is_too_low(low, self.growth());
         self.limit() != before
+    }
+
+    fn growth(&self) -> Growth {
+        let holding = self.consumers.iter().filter(|(_, tally)| tally.held > 0);
+        match holding.count() <= self.spare_channels {
+            true => Growth::Double,
+            false => Growth::AtOnce,
+        }
     }
 
     // ----- consumers -----
@@ -150,8 +160,8 @@ impl Window {
             .consumers
             .iter()
             .filter(|(_, tally)| tally.too_large > 0);
-        self.is_full_of_oversized(key)
-            || (self.consumers[key.0].too_large > 0 && keeping.count() <= self.spare_channels)
+        let can_spare = self.passes_oversized && keeping.count() <= self.spare_channels;
+        self.is_full_of_oversized(key) || (self.consumers[key.0].too_large > 0 && can_spare)
     }
 
     /// The part of a consumer's limit that the application can use. `None` without a limit.

@@ -114,5 +114,5 @@ async fn only_a_queue_that_may_have_a_delivery_limit_gets_a_warning() {
         check(Quorum, Some(|same| same.queue_type(Classic).passive())),
         check(Quorum, None)
     );
-    assert_eq!(reports, ((0, false), (0, false), (0, true), (0, true)));
+    assert_eq!(reports, ((0, false), (0, true), (0, true), (0, true)));
 }

@@ -204,8 +204,7 @@ async fn an_overflow_that_a_consumer_hides_loses_no_result(stage: Stage) {
     let mut jobs = jobs(stage, &client, 2).await;
     assert!(fits([forward(&mut jobs, "", &out.name).await]).await);
     out.fill(9..11).await;
-    let read = async || client.consume(out.consume().prefetch(1)).await.unwrap();
-    let _readers = [read().await, read().await];
+    let _reader = client.consume(out.consume().prefetch(2)).await.unwrap();
     out.until_ready(9).await;
     assert!(!fits([forward(&mut jobs, "", &out.name).await]).await);
 }

@@ -257,6 +257,52 @@ async fn a_suspect_that_waits_for_its_retry_holds_up_no_other_message() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_handler_that_never_returns_holds_up_the_others_only_until_its_timeouts_are_over() {
+    let queue = dead_lettering(quorum("work")).delivery_limit(5);
+    let backlog = Backlog::new(Version::V4_0, queue.consumer_timeout(60 * SECOND)).await;
+    backlog.fill(0..1);
+
+    let client = backlog.client(Stated).await;
+    let seen = Seen::default();
+    let handled = seen.clone();
+    let handle = move |numbers: Vec<u32>| {
+        handled.push(numbers[0]);
+        sleep(if numbers == [0] { Duration::MAX } else { ms(1) })
+    };
+    let _running = RUN.start(&client, handle).await;
+    sleep(3600 * SECOND).await;
+    backlog.fill(1..2);
+    assert!(within(5 * SECOND, || seen.all().contains(&1)).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_takes_no_message_for_which_it_has_no_room() {
+    let backlog = Backlog::new(Version::V4_0, quorum("work")).await;
+    backlog.fill(0..60);
+    let client = backlog.client(Stated).await;
+    let _running = RUN.start(&client, |_| sleep(60 * SECOND)).await;
+    sleep(SECOND).await;
+    assert_eq!(backlog.ready("work"), Vec::from_iter(50..60));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_loop_collects_a_batch_of_suspects_with_few_channels() {
+    for version in VERSIONS {
+        let backlog = Backlog::new(version, quorum("work")).await;
+        backlog.fill(0..100);
+        backlog.fail(100, 6).await;
+
+        let options = quick(ConnectOptions::new().channel_max(4));
+        let client = connect(over_pipes(options, backlog.broker.clone())).await;
+        let mut messages = consume(&client, "work").await;
+        let mut batch = Vec::new();
+        while batch.len() < 50 {
+            batch.push(timeout(5 * SECOND, messages.next()).await.unwrap());
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_next_subscription_starts_low_after_a_worker_has_found_suspects() {
     for program in [RUN, BATCHES] {
         let backlog = Backlog::new(Version::V4_3, quorum("work")).await;
