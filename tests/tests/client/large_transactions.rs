@@ -1,5 +1,4 @@
-//! `consume_tx` on a broker that limits the publishes of a transaction: the known fault, and the
-//! workarounds that the guide gives.
+//! `consume_tx` on a broker that limits the publishes of a transaction.
 
 use std::time::Duration;
 
@@ -54,18 +53,23 @@ async fn next_order(orders: &mut TxSubscription, invoices: usize) -> (TxDelivery
 }
 
 #[tokio::test]
-async fn repeating_a_commit_above_the_limit_loses_all_prefetched_messages() {
+async fn a_commit_above_the_limit_fails_once_and_then_gets_confirms() {
     let (broker, _client, mut orders) = subscribe().await;
-    for _ in 0..=DELIVERY_LIMIT {
-        let order = next_order(&mut orders, PUBLISHES_MAX + 1).await;
-        let error = TxDelivery::commit_all([order]).await.unwrap_err();
-        assert!(matches!(error, CommitError::NotCommitted(_)), "{error:#}");
-        let error = amqp_client::Error::from(error);
-        assert_eq!(error.closed().unwrap().code, ReplyCode::PRECONDITION_FAILED);
-    }
+    let order = next_order(&mut orders, PUBLISHES_MAX + 1).await;
+    let error = TxDelivery::commit_all([order]).await.unwrap_err();
+    assert!(matches!(error, CommitError::NotCommitted(_)), "{error:#}");
+    let error = amqp_client::Error::from(error);
+    assert_eq!(error.closed().unwrap().code, ReplyCode::PRECONDITION_FAILED);
 
+    for _ in 0..ORDERS {
+        let order = next_order(&mut orders, PUBLISHES_MAX + 1).await;
+        drop(TxDelivery::commit_all([order]).await.unwrap());
+    }
     broker.queue("orders").wait_until_empty().await.unwrap();
-    assert_eq!(broker.queue("invoices").ready(), 0);
+    assert_eq!(
+        broker.queue("invoices").ready(),
+        ORDERS * (PUBLISHES_MAX + 1)
+    );
 }
 
 /// The publishes of deliveries that wait for a later commit do not count.
@@ -80,27 +84,6 @@ async fn smaller_commits_lose_nothing() {
 
     while !batch.is_empty() {
         drop(TxDelivery::commit_all(batch.drain(..2)).await.unwrap());
-    }
-
-    broker.queue("orders").wait_until_empty().await.unwrap();
-    assert_eq!(
-        broker.queue("invoices").ready(),
-        ORDERS * invoices_per_order
-    );
-}
-
-#[tokio::test]
-async fn a_publisher_sends_what_does_not_fit_into_a_commit() {
-    let (broker, client, mut orders) = subscribe().await;
-    let invoices_per_order = PUBLISHES_MAX + 1;
-    let publisher = client.publisher();
-    for _ in 0..ORDERS {
-        let order = next_order(&mut orders, 0).await;
-        for _ in 0..invoices_per_order {
-            let invoice = Message::new("invoice");
-            publisher.publish("", "invoices", invoice).await.unwrap();
-        }
-        drop(TxDelivery::commit_all([order]).await.unwrap());
     }
 
     broker.queue("orders").wait_until_empty().await.unwrap();

@@ -117,6 +117,31 @@ async fn a_result_that_is_rejected_keeps_its_delivery_until_it_is_stored() {
     assert_eq!(broker.queue("in").unacked(), 0);
 }
 
+/// In a transaction, the broker would refuse the commit at the first nack.
+#[tokio::test(start_paused = true)]
+async fn a_passive_topology_shows_the_way_to_a_quorum_queue() {
+    let (broker, owner) = stage().await;
+    let topology = Topology::new()
+        .queue(queue("quorum", Quorum))
+        .exchange(ExchangeDeclare::new("first", "direct").alternate_exchange("both"))
+        .exchange(ExchangeDeclare::new("both", "fanout").durable())
+        .binding(Binding::queue("quorum").to("both"));
+    owner.declare(topology.clone()).await.unwrap();
+    let client = connect(over_pipes(quick(ConnectOptions::new()), broker.clone())).await;
+    client.declare(topology.passive()).await.unwrap();
+
+    for exchange in ["both", "first"] {
+        broker.on_publish(None).nack().once();
+        let mut transaction = client.transaction();
+        transaction
+            .publish(exchange, "", message("1"))
+            .await
+            .unwrap();
+        assert!(transaction.commit().await.unwrap().returned.is_empty());
+    }
+    assert_eq!(stored(&broker, "quorum"), [1, 1]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_cut_before_the_ack_duplicates_the_result() {
     let (broker, client) = stage().await;

@@ -157,10 +157,11 @@ impl Commit {
     /// Sets `is_sent` at the moment from which a drop of the future would leave a part undone.
     pub(super) async fn run(&mut self, is_sent: &AtomicBool) -> Result<Committed, CommitError> {
         let held = [std::mem::take(&mut self.open.held)];
-        let result = match confirmed::is_needed(&self.publisher.client, &held) {
-            true => Box::pin(self.with_confirms(&held, is_sent)).await,
-            false => self.in_transaction(&held[0]).await,
-        };
+        let result =
+            match confirmed::is_needed(&self.publisher.client, &self.shared.precheck, &held) {
+                true => Box::pin(self.with_confirms(&held, is_sent)).await,
+                false => self.in_transaction(&held[0]).await,
+            };
         if let (Err(_), Some(closed)) = (&result, self.open.channel.close_reason()) {
             self.open.sent.failed(&self.publisher.client, &closed);
         }
