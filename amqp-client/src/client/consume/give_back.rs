@@ -57,55 +57,64 @@ pub(super) async fn save_waiting(
     let has_any = !messages.is_empty();
     if has_any {
         // The box keeps the future of each consumer small.
-        Box::pin(save(shared, source.queue(), messages, limit)).await;
+        Box::pin(save_or_requeue(shared, source.queue(), messages, limit)).await;
     }
     has_any
 }
 
-async fn save(
+async fn save_or_requeue(
     shared: &ConsumeState,
     queue: &ShortStr<'static>,
     messages: Vec<Unsaved>,
     limit: &DeliveryLimit,
 ) {
-    let total = messages.len();
-    let mut unsaved = Vec::from_iter(messages.into_iter().map(Some));
-    let attempt = async {
-        if !limit.is_stated() && cannot_drop(shared, queue).await {
-            return Ok(Saving::Needless);
-        }
-        publish_copies(shared, queue, &mut unsaved).await?;
-        Ok::<_, Error>(Saving::Tried)
-    };
-    // The other half of the deadline is for the acks and the close.
-    let result = timeout(shared.options.close_deadline() / 2, attempt).await;
+    let mut messages = Vec::from_iter(messages.into_iter().map(Some));
+    let saving = save(shared, queue, &mut messages, limit).await;
 
     let mut lost = 0;
-    for message in unsaved.into_iter().flatten() {
+    for message in messages.into_iter().flatten() {
         // This is harmless if the queue has a higher limit than the client knows.
         let _ = message.original.requeue();
         lost += 1;
     }
-    let error = match result {
-        Ok(Ok(Saving::Needless)) => return,
+    if saving == Saving::Tried && lost > 0 {
+        shared.report_loss(queue, limit.facts.delivery_limit.map(|_| lost));
+    }
+}
+
+/// Takes each message that it has saved out of `messages`.
+pub(super) async fn save(
+    shared: &ConsumeState,
+    queue: &ShortStr<'static>,
+    messages: &mut [Option<Unsaved>],
+    limit: &DeliveryLimit,
+) -> Saving {
+    let attempt = async {
+        if !limit.is_stated() && cannot_drop(shared, queue).await {
+            return Ok(Saving::Needless);
+        }
+        publish_copies(shared, queue, messages).await?;
+        Ok::<_, Error>(Saving::Tried)
+    };
+    // The other half of the deadline is for the acks and the close.
+    let error = match timeout(shared.options.close_deadline() / 2, attempt).await {
+        Ok(Ok(Saving::Needless)) => return Saving::Needless,
         Ok(Err(error)) => Some(error),
         Ok(Ok(Saving::Tried)) | Err(_) => None,
     };
     tracing::warn!(
         queue = %OneLine(queue),
-        messages = total,
-        saved = total - lost,
+        messages = messages.len(),
+        saved = messages.iter().filter(|message| message.is_none()).count(),
         error = error.as_ref().map(|error| tracing::field::display(Chain(error))),
-        "a requeue would drop messages at the delivery limit of their queue, so copies go to its \
-         end: if the queue has a higher limit or a dead-letter exchange, state that in the topology"
+        "messages are at the delivery limit of their queue, so copies go to its end: if the queue \
+         has a higher limit or a dead-letter exchange, state that in the topology"
     );
-    if lost > 0 {
-        let count = limit.facts.delivery_limit.map(|_| lost as u64);
-        shared.report_loss(queue, count);
-    }
+    Saving::Tried
 }
 
-enum Saving {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Saving {
     Needless,
     Tried,
 }

@@ -21,7 +21,7 @@
 //! *suspect*. Before the reader gets the first one, the subscription *isolates* it: it requeues all
 //! other unread messages. From then on, each crash counts against few. A worker takes one more
 //! suspect at a time for each that it has survived, takes those near the limit alone, and parks one
-//! that the queue would drop next.
+//! that the queue would drop next. An isolation saves copies of the unread ones at that point.
 //!
 //! [`DeliveryLimit`] says what each count means.
 
@@ -89,6 +89,8 @@ pub(super) struct Redelivery {
     pub(super) is_guarded: bool,
     /// Whether the consumer may have other messages, and can be replaced now.
     pub(super) can_isolate: bool,
+    /// Whether the reader holds other messages.
+    pub(super) joins_others: bool,
 }
 
 #[derive(Debug, Default)]
@@ -245,8 +247,10 @@ impl Guard {
             self.acks == Acks::InBatches && limit.is_near(count) && !affords_isolation;
         let goes_alone =
             self.acks.come_unasked() && (must_stay_low || limit.goes_alone(count, self.excused));
-        // The prefetch of a guarded consumer may have grown.
-        if affords_isolation && message.can_isolate && (!message.is_guarded || goes_alone) {
+        // The prefetch of a guarded consumer may have grown. A reader that collects messages needs that.
+        let needs_isolation = (affords_isolation && (!message.is_guarded || goes_alone))
+            || (limit.calls_for_rescue(count) && !message.joins_others);
+        if needs_isolation && message.can_isolate {
             self.found_danger();
             self.excused = limit.broker.counts_requeues.into();
             return Decision::Isolate;
@@ -260,7 +264,7 @@ impl Guard {
         self.on_probation.push_back((message.tag, now + PROBATION));
         self.alone = goes_alone.then_some(message.tag);
         Decision::HandOut(match goes_alone {
-            true if limit.calls_for_parking(count) => Treatment::Park,
+            true if limit.calls_for_rescue(count) => Treatment::Park,
             true => Treatment::Alone,
             false if self.admits_more() => Treatment::Ordinary,
             false => Treatment::EndsBatch,

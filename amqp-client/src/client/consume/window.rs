@@ -171,6 +171,11 @@ impl Window {
         (tally.prefetch > 0).then(|| limit.saturating_sub(tally.abandoned + tally.too_large))
     }
 
+    /// The valid deliveries that the application holds.
+    pub(super) fn held(&self) -> u64 {
+        self.held
+    }
+
     pub(super) fn held_of(&self, key: ConsumerKey) -> u64 {
         self.consumers[key.0].held
     }

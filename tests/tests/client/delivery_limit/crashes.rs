@@ -112,6 +112,26 @@ async fn a_subscription_gets_all_messages_but_the_one_that_crashes_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn messages_at_their_last_delivery_survive_a_crash_at_the_one_before_them() {
+    for version in VERSIONS {
+        for (limit, queue) in [(20, Unstated), (20, Stated), (3, Stated)] {
+            let backlog = Backlog::new(version, quorum("work").delivery_limit(limit)).await;
+            backlog.fill(0..10);
+            backlog.fail(10, limit).await;
+
+            let client = backlog.client(queue).await;
+            let mut messages = consume(&client, "work").await;
+            let _bad = next(&mut messages).await;
+            cut(&backlog.broker);
+            drop(messages);
+            sleep(SECOND).await;
+            let kept = sorted(backlog.ready("work"));
+            assert_eq!(kept, Vec::from_iter(1..10), "{version}, {limit}, {queue:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_bad_messages_become_dead_letters_and_full_batches_come_back() {
     let concurrent = Program::Batches {
         size: 10,
