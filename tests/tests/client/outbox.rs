@@ -7,8 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_broker::Broker;
-use amqp_client::client::FailureReason;
-use amqp_client::{Binding, Client, ConnectOptions, ExchangeDeclare, Message, Publisher, Topology};
+use amqp_client::client::{FailureReason, NotSentReason};
+use amqp_client::{
+    Binding, Client, ConnectOptions, ExchangeDeclare, Message, Publisher, QueueDeclare, Topology,
+};
 use fastrand::Rng;
 
 use crate::load::number;
@@ -122,7 +124,7 @@ fn bad_ids(rows: &[Row]) -> Vec<usize> {
     bad.map(|row| row.id).collect()
 }
 
-/// A relay that does not follow the guide. Each tick adds 10 rows, and sends all pending rows as an
+/// A relay that counts attempts. Each tick adds 10 rows, and sends all pending rows as an
 /// unordered batch. Returns the ids of the rows that it has given up after 3 attempts.
 async fn relay_counting_attempts(publisher: &Publisher, rows: &[Row]) -> Vec<usize> {
     const ROWS_PER_TICK: usize = 10;
@@ -230,4 +232,110 @@ async fn the_recipe_of_the_guide_loses_and_reorders_no_valid_row() {
     }
     assert_eq!(defects_seen, HashSet::from(DEFECTS));
     assert!(cut_seeds >= seeds / 4, "{cut_seeds} seeds have met a cut");
+}
+
+/// The broker returns rows whose queue is in the client's topology.
+mod returned {
+    use super::*;
+
+    async fn with_queue(queue: QueueDeclare) -> (Arc<Broker>, Client) {
+        let (broker, client) = piped().await;
+        client.declare(Topology::new().queue(queue)).await.unwrap();
+        (broker, client)
+    }
+
+    fn work() -> QueueDeclare {
+        QueueDeclare::new("work").durable()
+    }
+
+    fn valid_rows(exchange: &'static str, count: usize) -> Vec<Row> {
+        let row = |id| Row {
+            id,
+            exchange,
+            defect: None,
+        };
+        (0..count).map(row).collect()
+    }
+
+    fn is_not_restored(reason: &FailureReason) -> bool {
+        matches!(reason, FailureReason::NotSent(NotSentReason::NotRestored))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_recipe_gives_up_no_row_while_its_queue_is_restored() {
+        for exchange in EXCHANGES {
+            let (broker, client) = with_queue(work()).await;
+            let rows = valid_rows(exchange, 100);
+            broker.queue("work").delete();
+
+            let taken_out = relay(&client.publisher(), rows.clone()).await;
+
+            assert!(taken_out.is_empty(), "{taken_out:?}");
+            assert_eq!(first_copies(&broker), valid_ids(&rows));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn rows_fail_as_not_restored_until_a_passive_queue_is_back() {
+        for exchange in EXCHANGES {
+            let (broker, client) = with_queue(work().passive()).await;
+            let (publisher, rows) = (client.publisher(), valid_rows(exchange, 3));
+            broker.queue("work").delete();
+
+            let single = publisher.publish(exchange, "work", Message::new("0")).await;
+            assert!(is_not_restored(&single.unwrap_err().reason));
+            let failures = publish(&publisher, &rows).await;
+            assert_eq!(failures.len(), rows.len());
+            assert!(failures.iter().all(|(_, reason)| is_not_restored(reason)));
+            assert!(relay(&publisher, rows.clone()).await.is_empty());
+
+            broker.queue("work").declare();
+            assert!(relay(&publisher, rows.clone()).await.is_empty());
+            assert_eq!(first_copies(&broker), valid_ids(&rows));
+        }
+    }
+
+    /// As LavinMQ does with duplicates.
+    #[tokio::test(start_paused = true)]
+    async fn the_recipe_gives_up_rows_that_are_returned_although_their_queue_exists() {
+        for exchange in EXCHANGES {
+            let (broker, client) = with_queue(work()).await;
+            broker.on_publish(None).return_message().always();
+
+            let taken_out = relay(&client.publisher(), valid_rows(exchange, 5)).await;
+
+            assert_eq!(taken_out.len(), 5);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_ordered_publisher_does_not_repeat_a_row_that_a_later_one_has_passed() {
+        let (broker, client) = with_queue(work()).await;
+        broker.on_publish(None).return_message().nth(1);
+
+        let failures = publish(&client.publisher().ordered(), &valid_rows("", 2)).await;
+
+        let [(Row { id: 0, .. }, reason)] = &failures[..] else {
+            panic!("{failures:?}");
+        };
+        assert!(is_not_restored(reason), "{reason:?}");
+        assert_eq!(first_copies(&broker), [1]);
+    }
+
+    /// The plugin for delayed messages returns those that it keeps.
+    #[tokio::test(start_paused = true)]
+    async fn a_delayed_message_is_not_repeated() {
+        let (broker, client) = with_queue(work()).await;
+        let returns = broker.on_publish(None).return_message().always();
+
+        let delayed = Message::new("0").header("x-delay", 1000);
+        let published = client
+            .publisher()
+            .publish("amq.direct", "work", delayed)
+            .await;
+
+        let reason = published.unwrap_err().reason;
+        assert!(matches!(reason, FailureReason::Unroutable { .. }));
+        assert_eq!(returns.times_applied(), 1);
+    }
 }

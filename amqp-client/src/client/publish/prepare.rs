@@ -109,7 +109,7 @@ pub(super) fn avoid_false_return(client: &PublishState, publication: &mut Public
 }
 
 /// The plugin routes a message without a usable delay at once, so its return is true.
-fn is_delayed(message: &Message) -> bool {
+pub(super) fn is_delayed(message: &Message) -> bool {
     let headers = message.headers_checked().ok().flatten();
     let millis = headers.and_then(|headers| {
         let delay = headers.get("x-delay")?;

@@ -81,9 +81,9 @@ pub(super) const TABLE: &[Row] = &[
         fault: Fault::DeletedQueue,
         title: "the queue was deleted",
         cells: [
-            (Publisher, "Unroutable", 0, &[]),
-            (Ordered, "Unroutable", 0, &[Stops]),
-            (Batch, "Unroutable", 0, &[]),
+            (Publisher, "Ok", 1, &[SentAgain]),
+            (Ordered, "Ok", 1, &[SentAgain]),
+            (Batch, "Ok", 1, &[SentAgain]),
             (Requester, "Unroutable", 0, &[]),
             (Transaction, "returned", 0, &[]),
             (ConsumeTx, "returned", 0, &[Acked]),
@@ -96,7 +96,7 @@ pub(super) const TABLE: &[Row] = &[
         cells: [
             (Publisher, "Ok", 1, &[SentAgain]),
             (Ordered, "Ok", 1, &[SentAgain]),
-            (Batch, "Invalid", 0, &[]),
+            (Batch, "Ok", 1, &[SentAgain]),
             (Requester, "Invalid", 0, &[]),
             (Transaction, "NotCommitted", 0, &[]),
             (ConsumeTx, "NotCommitted", 0, &[]),

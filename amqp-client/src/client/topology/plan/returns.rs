@@ -27,7 +27,53 @@ const TIME_PER_BINDING: Duration = Duration::from_millis(10);
 /// How many repairs of a broken route may come ahead of their interval.
 const BURST: u32 = 8;
 
+/// What the record says about the way of a message that the broker has returned.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::client) enum ReturnedRoute {
+    /// The message may be unroutable by design.
+    NoQueue,
+    /// The message should have reached a queue, so a repair may help.
+    Repairable,
+    /// The same, but the repair of an item on its way has failed.
+    NotRestored,
+}
+
 impl Plan {
+    /// A temporary queue does not count, because it misses messages whenever its consumer is away.
+    pub(in crate::client::topology) fn returned_route(
+        &self,
+        returned: &Envelope<'_>,
+        now: Instant,
+    ) -> ReturnedRoute {
+        let mut items = Vec::new();
+        if returned.exchange.is_empty() {
+            items.extend(self.record.queue_named(returned.routing_key.clone()));
+        } else {
+            let bindings = returned.bindings(&self.record, Purpose::Return(now));
+            for (binding, _) in bindings.iter().filter(|(_, found)| *found == Match::Yes) {
+                items.extend(binding.ends().iter().chain([binding]).cloned());
+            }
+        }
+        let is_temporary = |queue: &Item| queue.is_exclusive() || queue.is_auto_delete();
+        items.retain(|key| {
+            let queue = key.queue().and_then(|queue| self.record.item(queue));
+            !queue.is_some_and(is_temporary)
+        });
+
+        let has_failed = |key: &Key| {
+            self.repairs
+                .get(key)
+                .is_some_and(|repair| repair.has_failed)
+        };
+        if !items.iter().any(|key| key.queue().is_some()) {
+            ReturnedRoute::NoQueue
+        } else if items.iter().any(has_failed) {
+            ReturnedRoute::NotRestored
+        } else {
+            ReturnedRoute::Repairable
+        }
+    }
+
     /// Returns whether a repair has begun.
     pub(in crate::client::topology) fn check_route(
         &mut self,
