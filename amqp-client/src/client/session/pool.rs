@@ -5,6 +5,7 @@
 mod budget;
 mod gets;
 mod lease;
+mod openings;
 mod publishing;
 mod shared;
 mod timeouts;
@@ -24,6 +25,7 @@ use self::gets::GetChannels;
 pub(in crate::client) use self::gets::{GetCall, GetChannel};
 use self::lease::IdleChannels;
 pub(in crate::client) use self::lease::{Lease, StreamId};
+use self::openings::Openings;
 use self::publishing::Registry;
 pub(in crate::client) use self::publishing::{FAULT_REPORT_TIME, PublishChannel};
 use self::shared::SharedChannels;
@@ -59,6 +61,7 @@ pub(in crate::client) struct Pool {
     publishing: Arc<Registry>,
     shared: SharedChannels,
     idle: IdleChannels,
+    openings: Openings,
     gets: GetChannels,
     waiters: Waiters,
     budget: Arc<ChannelBudget>,
@@ -110,6 +113,7 @@ impl Pool {
             publishing: Arc::default(),
             shared: SharedChannels::default(),
             idle: IdleChannels::default(),
+            openings: Openings::default(),
             gets: GetChannels::default(),
             waiters: Waiters::default(),
             budget,

@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::openings::Claim;
 use super::timeouts::Substitute;
 use super::{Pool, PublishChannel, Purpose, SOFT_CHANNEL_LIMIT};
 use crate::api::{Channel, ConfirmChannel};
 use crate::client::session::lazy::{Opening, runtime_ended};
 use crate::config::ConfirmOptions;
-use crate::error::Error;
+use crate::error::{Error, UsageError};
 use crate::mutex::Mutex;
 
 /// About the time in which a quorum queue elects a leader. A full queue nacks too, and must not
@@ -27,7 +28,7 @@ pub(in crate::client) struct StreamId(pub(in crate::client) u64);
 
 /// What a channel is for. Only a caller who wants the same gets it again.
 #[derive(Clone, PartialEq)]
-struct Usage {
+pub(super) struct Usage {
     options: ConfirmOptions,
     stream: Option<StreamId>,
 }
@@ -51,14 +52,14 @@ struct Idle {
     since: Instant,
 }
 
-enum Found<F> {
+enum Found {
     Idle(PublishChannel<ConfirmChannel>),
-    New(F),
+    Opening(Claim),
 }
 
 impl Pool {
-    /// Lends a channel in confirm mode. If the caller gives up while a new one opens, that one
-    /// becomes idle. Otherwise callers with short deadlines might never get a channel.
+    /// Lends a channel in confirm mode. If the caller gives up while a new one opens, that one goes
+    /// to the next caller. Otherwise callers with short deadlines might never get a channel.
     pub(in crate::client) async fn lease(
         self: &Arc<Self>,
         options: &ConfirmOptions,
@@ -70,24 +71,35 @@ impl Pool {
         };
         let find = || match self.reuse(&usage) {
             Some(channel) => Ok(Found::Idle(channel)),
-            None => self.start_for_publishing().map(Found::New),
+            None => self.claim_opening(&usage).map(Found::Opening),
         };
-        let pool: Weak<Pool> = Arc::downgrade(self);
-        let leased: Result<Lease, Error> = match self.in_turn(Purpose::Publishing, find).await {
-            Ok(Found::Idle(channel)) => Ok(Lease::new(channel, usage, pool)),
-            Ok(Found::New(opening)) => {
-                let task = self.runtime.spawn(async move {
-                    let select =
-                        |channel: Channel| channel.confirm_select_with(usage.options.clone());
-                    let channel = opening.await?.select(select).await?;
-                    Ok(Lease::new(channel, usage, pool))
-                });
-                task.await.unwrap_or_else(|_| Err(runtime_ended()))
-            }
+        let leased = match self.in_turn(Purpose::Publishing, find).await {
+            Ok(Found::Idle(channel)) => Ok(Lease::new(channel, usage, Arc::downgrade(self))),
+            Ok(Found::Opening(claim)) => claim.await.unwrap_or_else(|_| Err(runtime_ended())),
             Err(error) => Err(error),
         };
         self.note_opening(leased.as_ref().err());
         leased.inspect(|_| self.note_use())
+    }
+
+    /// Takes over an opening that its caller has given up, or starts one.
+    fn claim_opening(self: &Arc<Self>, usage: &Usage) -> Result<Claim, UsageError> {
+        if let Some(claim) = self.openings.take_over(usage) {
+            return Ok(claim);
+        }
+
+        let opening = self.start_for_publishing()?;
+        let (handover, claim) = self.openings.add(usage.clone());
+        let pool = Arc::downgrade(self);
+        let usage = usage.clone();
+        let open = async move {
+            let select = |channel: Channel| channel.confirm_select_with(usage.options.clone());
+            let channel = opening.await?.select(select).await?;
+            Ok(Lease::new(channel, usage, pool))
+        };
+        self.runtime
+            .spawn(async move { handover.finish(open.await) });
+        Ok(claim)
     }
 
     /// Whether the connection has a channel that is not idle.
