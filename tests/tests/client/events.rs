@@ -478,9 +478,8 @@ mod blocked {
             .publish("", "work", message("milk"))
             .await
             .unwrap_err();
-        let FailureReason::Unknown(UnknownReason::TimedOut) = first.reason else {
-            panic!("{first}");
-        };
+        assert!(matches!(first.reason, FailureReason::Unknown(_)), "{first}");
+        assert!(first.to_string().contains("has blocked"), "{first}");
         let publisher = client.publisher();
         let publish = publisher.publish("", "work", message("coffee"));
         let unblock = async { broker.unblock() };
