@@ -3,14 +3,15 @@
 use std::collections::HashSet;
 use std::ops::Range;
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_broker::Broker;
 use amqp_client::client::{FailureReason, NotSentReason, PublishFailure, Published, Unroutable};
 use amqp_client::codec::MethodId;
 use amqp_client::{
-    Binding, Client, ExchangeDeclare, Message, Publication, Publisher, QueueDeclare, QueueType,
-    Topology,
+    Binding, Client, ConnectOptions, ExchangeDeclare, Message, Publication, Publisher,
+    QueueDeclare, QueueType, Topology,
 };
 use amqp_tests::proxy::Ending;
 use amqp_tests::{Peer, Proxy, Version};
@@ -202,65 +203,56 @@ mod unsent_batch {
         assert!(words.ends_with(&["unknown", "disconnected"]), "{words:?}");
     }
 
+    /// Publishes two refused messages and then two valid ones, with two in flight.
+    async fn two_refused_and_two_valid(
+        publisher: Publisher,
+        exchange: &str,
+        user: &str,
+    ) -> Vec<&'static str> {
+        let publisher = publisher.in_flight(2, 1 << 20);
+        let refused = Publication::new(exchange, "work", numbered(9).user_id(user)).unwrap();
+        let outcomes = publish(Way::Batch, &publisher, [vec![refused; 2], work(2)].concat()).await;
+        outcomes.iter().map(word).collect()
+    }
+
     #[tokio::test]
-    async fn stays_behind_messages_that_a_closed_channel_leaves_in_doubt() {
-        for (exchange, user, in_doubt) in
-            [("", "nobody", "unknown"), ("missing", "guest", "invalid")]
-        {
+    async fn goes_on_after_messages_that_the_broker_refuses() {
+        for (exchange, user) in [("", "nobody"), ("missing", "guest")] {
             let (broker, client) = stage().await;
-            let publisher = client.publisher().in_flight(2, 1 << 20);
-            let refused = Publication::new(exchange, "work", numbered(9).user_id(user)).unwrap();
-            let outcomes =
-                publish(Way::Batch, &publisher, [vec![refused; 2], work(2)].concat()).await;
-            let words = Vec::from_iter(outcomes.iter().map(word));
-            assert_eq!(words, [in_doubt, in_doubt, "no channel", "no channel"]);
-            assert!(stored(&broker).is_empty());
+            let words = two_refused_and_two_valid(client.publisher(), exchange, user).await;
+            assert_eq!(words, ["invalid", "invalid", "ok", "ok"]);
+            assert_eq!(stored(&broker), [0, 1]);
         }
     }
 
-    /// Two batches take turns. Their failures are built again, and so get new ids.
+    #[tokio::test]
+    async fn with_one_attempt_stays_behind_messages_that_a_closed_channel_leaves_in_doubt() {
+        let (broker, client) = stage().await;
+        let words = two_refused_and_two_valid(client.publisher().attempts(1), "", "nobody").await;
+        assert_eq!(words, ["unknown", "unknown", "no channel", "no channel"]);
+        assert!(stored(&broker).is_empty());
+    }
+
     async fn gets_past_bad_messages(stage: Stage) {
         for (exchange, user) in [("", "nobody"), ("missing", "guest")] {
             let queue = Queue::new(stage, QueueType::Classic).await;
             let publisher = queue.client().await.publisher().in_flight(64, 1 << 20);
             let bad = [1, 300, 501];
-            let publication = |number: &u32| match bad.contains(number) {
-                true => Publication::new(exchange, &queue.name, numbered(*number).user_id(user)),
-                false => Publication::new("", &queue.name, numbered(*number)),
+            let publication = |number| match bad.contains(&number) {
+                true => Publication::new(exchange, &queue.name, numbered(number).user_id(user)),
+                false => Publication::new("", &queue.name, numbered(number)),
             };
-            let mut batches = [0..500, 500..1000].map(Vec::from_iter);
-            for _ in 0..6 {
-                for rest in &mut batches {
-                    let all = rest.iter().map(|number| publication(number).unwrap());
-                    let outcomes = publish(Way::Batch, &publisher, all.collect()).await;
-                    let mut outcomes = outcomes.into_iter();
-                    rest.retain(|_| outcomes.next().unwrap().is_err());
-                }
-            }
-            assert_eq!(batches.concat(), bad);
+
+            let all = (0..1000).flat_map(publication).collect();
+            let outcomes = publish(Way::Batch, &publisher, all).await;
+
+            let failed = (0..).zip(&outcomes).filter(|(_, outcome)| outcome.is_err());
+            assert_eq!(Vec::from_iter(failed.map(|(number, _)| number)), bad);
             let stored = queue.drain("").await;
-            let stored: HashSet<_> = stored.iter().map(|got| parse(&got.body)).collect();
-            assert_eq!(stored.len(), 997);
+            let stored = first_copies(stored.iter().map(|got| parse(&got.body)).collect());
+            let valid = (0..1000).filter(|number| !bad.contains(number));
+            assert_eq!(stored, Vec::from_iter(valid));
         }
-    }
-
-    #[tokio::test]
-    async fn messages_that_have_failed_once_are_in_flight_together_with_new_ones() {
-        let (broker, client) = stage().await;
-        let publisher = client.publisher();
-        let mut first: Vec<_> = work(100).into_iter().step_by(2).collect();
-        let refused = numbered(100).user_id("nobody");
-        first.insert(0, Publication::new("", "work", refused).unwrap());
-        let outcomes = publish(Way::Batch, &publisher, first).await;
-        assert!(outcomes.iter().all(|outcome| word(outcome) == "unknown"));
-
-        let held = broker.on_publish("work").hold().times(100);
-        let release = async {
-            assert!(held.wait_until_applied(100).await);
-            held.release();
-        };
-        tokio::join!(publish(Way::Batch, &publisher, work(100)), release);
-        assert!(stored(&broker).into_iter().eq(0..100));
     }
 
     /// As an outbox that starts before its exchange exists.
@@ -287,22 +279,7 @@ mod unsent_batch {
         assert!(stored.iter().map(|got| parse(&got.body)).eq(0..200));
     }
 
-    /// As an outbox that keeps a message for a missing exchange, and is sometimes idle.
-    #[tokio::test]
-    async fn a_message_for_a_missing_exchange_stays_apart_once_it_is_found() {
-        let (_broker, client) = stage().await;
-        let publisher = client.publisher();
-        let bad = Publication::new("missing", "", numbered(0)).unwrap();
-        let mut failures = Vec::new();
-        for new in [20, 20, 20, 20, 0, 20, 20] {
-            let batch = [vec![bad.clone()], work(new)].concat();
-            let outcomes = publish(Way::Batch, &publisher, batch).await;
-            failures.push(outcomes.iter().filter(|outcome| outcome.is_err()).count());
-        }
-        assert_eq!(failures[2..], [1; 5]);
-    }
-
-    /// All failures go to one exchange, but the broker refuses only one key.
+    /// All messages go to one exchange, but the broker refuses only one key.
     #[tokio::test]
     async fn gets_past_a_forbidden_key_on_v4_3() {
         let node = amqp_tests::Broker::shared(Version::V4_3).await;
@@ -317,36 +294,55 @@ mod unsent_batch {
         let publisher = client.publisher().not_mandatory().in_flight(16, 1 << 20);
         let key = |number| if number == 0 { "secret" } else { "open" };
         let publication = |number| Publication::new("amq.topic", key(number), numbered(number));
-        let mut rest: Vec<_> = (0..100).flat_map(publication).collect();
-        for _ in 0..6 {
-            let outcomes = publish(Way::Batch, &publisher, rest).await;
-            let failures = outcomes.into_iter().filter_map(Result::err);
-            rest = failures.map(|failure| *failure.publication).collect();
-        }
-        assert_eq!(rest.len(), 1);
+        let all = (0..100).flat_map(publication).collect();
+        let outcomes = publish(Way::Batch, &publisher, all).await;
+        assert_eq!(word(&outcomes[0]), "invalid");
+        assert!(outcomes[1..].iter().all(Result::is_ok));
     }
 
-    #[tokio::test]
-    async fn a_repetition_gives_up_if_all_is_refused_and_slows_no_later_batch() {
-        let (broker, client) = stage().await;
-        let publisher = client.publisher().in_flight(16, 1 << 20);
-        let alike = |user| {
-            let message = numbered(0).user_id(user);
-            vec![Publication::new("", "work", message).unwrap(); 1000]
-        };
-        for _ in 0..3 {
-            let outcomes = publish(Way::Batch, &publisher, alike("nobody")).await;
-            assert_eq!(word(&outcomes[9 * 16]), "no channel");
-        }
-        publish(Way::Batch, &publisher, alike("guest")).await;
-        let held = broker.on_publish("work").hold().times(16);
-        let release = async {
-            assert!(held.wait_until_applied(16).await);
-            held.release();
-        };
-        let window = alike("guest")[..16].to_vec();
-        tokio::join!(publish(Way::Batch, &publisher, window), release);
+    #[tokio::test(start_paused = true)]
+    async fn stops_after_32_refusals_in_a_row() {
+        let broker = Arc::new(Broker::start().await.unwrap());
+        broker.queue("work").declare();
+        let client = connect(over_pipes(quick(ConnectOptions::new()), broker.clone())).await;
+        let publisher = client.publisher();
+        let forged = Publication::new("", "work", numbered(0).user_id("nobody")).unwrap();
+
+        let outcomes = publish(Way::Batch, &publisher, vec![forged; 10_000]).await;
+
+        let words = Vec::from_iter(outcomes.iter().map(word));
+        assert_eq!(words[..32], ["invalid"; 32]);
+        assert!(!words[32..].contains(&"invalid"));
+        assert_eq!(words.last(), Some(&"no channel"));
+
+        // The next batch starts afresh.
+        let outcomes = publish(Way::Batch, &publisher, work(100)).await;
+        assert!(outcomes.iter().all(Result::is_ok));
+        assert!(stored(&broker).into_iter().eq(0..100));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn ordered_publishers_take_over_the_channels_that_dropped_calls_are_opening() {
+    let (client, mut peer, _servers) = connected().await;
+    let publish = async || {
+        let publisher = client.publisher().ordered();
+        publisher.publish("", "work", numbered(0)).await
+    };
+    for _ in 0..50 {
+        let call = tokio::time::timeout(Duration::from_millis(20), publish());
+        call.await.unwrap_err();
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+
+    // A second channel.open would come before the confirm.select that the server expects.
+    let server = async {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        let channel = peer.open_confirm_channel().await;
+        peer.expect_publish().await;
+        peer.send_ack(channel, 1, false).await;
+    };
+    tokio::join!(publish(), server).0.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
