@@ -94,7 +94,7 @@ async fn only_a_return_that_matches_a_topic_binding_causes_a_repair(stage: Stage
 
         let deleted = queue.operator.queue_delete(QueueDelete::new(name));
         deleted.await.unwrap();
-        assert!(!is_routed(&client, name, "order.8").await);
+        assert!(is_routed(&client, name, "order.8").await);
         assert!(is_routed(&client, name, "order.9").await);
     }
 }

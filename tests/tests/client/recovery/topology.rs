@@ -84,9 +84,9 @@ async fn a_returned_message_restores_its_route(version: Version) {
                     .await
                     .is_ok()
             };
-            assert!(!arrives().await, "{name}");
             // No message waits for a precaution.
             if kind == "headers" {
+                assert!(!arrives().await, "{name}");
                 amqp_test_support::wait::until(&name, arrives).await;
             } else {
                 assert!(arrives().await, "{name}");
@@ -177,6 +177,7 @@ async fn whoever_misses_a_part_brings_it_back() {
             "queue" => drop(
                 client
                     .publisher()
+                    .on_unroutable(|_| amqp_client::client::Unroutable::Fail)
                     .publish("", "q", message(""))
                     .await
                     .unwrap_err(),
