@@ -13,6 +13,7 @@
 //!   recognises such duplicates.
 //! - If a message is unroutable or invalid, the relay parks it and continues with the next message. A parked message
 //!   stays in the outbox for manual inspection, and is not published again.
+//! - If the queue is deleted, no message is parked, because the client declares the queue again.
 
 #![allow(clippy::print_stdout, reason = "printing is what it is for")]
 
