@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::description::Item;
 use super::key::Key;
 use super::record::Record;
 use super::routing::{Envelope, Kind, Match, Purpose, alternate};
@@ -49,9 +50,7 @@ pub(super) fn has_one_queue(message: &Envelope<'_>, record: &Record) -> bool {
     let destinations = Destinations::of(message, record);
     let is_for_subscribers = |key: &Key| match key {
         Key::Exchange(_) => Kind::of(key, record, Purpose::Publish) != Kind::Direct,
-        Key::Queue(_) => record
-            .item(key)
-            .is_some_and(|queue| queue.is_exclusive() || queue.is_auto_delete()),
+        Key::Queue(_) => record.item(key).is_some_and(Item::is_temporary_queue),
         Key::Binding(_) => false,
     };
     destinations.queues().count() == 1

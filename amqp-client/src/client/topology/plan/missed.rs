@@ -17,6 +17,11 @@ impl Plan {
             }
         }
         self.missed.insert(key.clone(), senders);
+
+        // A stream that has not started still has its bindings.
+        if !self.repairs.is_starting(key) {
+            self.record.doubt(key);
+        }
     }
 
     /// Whether this exchange or queue, or one behind it, is coming back. A stream behind the
