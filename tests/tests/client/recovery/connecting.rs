@@ -373,6 +373,31 @@ async fn the_first_connect_makes_its_last_attempt_shortly_before_the_limit() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_first_connect_finds_a_broker_that_is_up_for_its_last_two_seconds() {
+    let limit = Duration::from_secs(20);
+    let broker = Arc::new(Broker::start().await.unwrap());
+    // The delays are random, and about one call in ten would else begin its only attempt too late.
+    for _ in 0..200 {
+        let broker = broker.clone();
+        let up_at = Instant::now() + limit - Duration::from_secs(2);
+        let open = move |options| {
+            let broker = broker.clone();
+            async move {
+                if Instant::now() < up_at {
+                    return Err(Error::other("no broker"));
+                }
+                tokio::time::sleep(Duration::from_millis(900)).await;
+                let (near, far) = tokio::io::duplex(1 << 16);
+                broker.serve(far);
+                Connection::open_over(near, options).await
+            }
+        };
+        let options = ClientOptions::new(ConnectOptions::new()).open_with(open);
+        Client::connect(options.first_connect(limit)).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_last_attempt_can_connect_and_its_silence_hides_no_error() {
     let limit = Duration::from_secs(60);
     // This delay practically always passes the limit.
