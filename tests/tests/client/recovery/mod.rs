@@ -29,6 +29,7 @@ mod server_named;
 mod streams;
 mod tokens;
 mod topology;
+mod unrestored;
 
 /// A broker in memory with the queue `work`, behind a proxy.
 async fn proxied(round_trip: Duration) -> (Broker, Proxy, Client) {

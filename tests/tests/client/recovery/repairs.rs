@@ -16,7 +16,8 @@ const NO_EXCHANGE: &str = "NOT_FOUND - no exchange 'x' in vhost '/'";
 const QUEUE_DOWN: &str =
     "NOT_FOUND - failed to perform operation on queue 'q' in vhost '/' due to timeout";
 
-/// Answers each method until `work` is done. If `refuse` returns a text, the answer is a 404.
+/// Answers each method until `work` is done. If `refuse` returns a text, the answer is a 403 or a
+/// 404, as that text says.
 pub(super) async fn serve<T>(
     peer: &mut Peer<DuplexStream>,
     work: impl Future<Output = T>,
@@ -34,8 +35,12 @@ pub(super) async fn serve<T>(
                 peer.answer(frame.channel, &method).await;
                 continue;
             };
+            let reply_code = match text.starts_with("ACCESS_REFUSED") {
+                true => ReplyCode::ACCESS_REFUSED,
+                false => ReplyCode::NOT_FOUND,
+            };
             let close = channel::Close {
-                reply_code: ReplyCode::NOT_FOUND,
+                reply_code,
                 reply_text: text.try_into().unwrap(),
                 class_id: method.id().class,
                 method_id: method.id().method,
@@ -54,9 +59,9 @@ fn seconds(count: u64) -> Duration {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_publish_waits_for_the_bindings_behind_its_exchange_unless_they_are_refused() {
+async fn a_publish_waits_for_the_bindings_behind_its_exchange() {
     let (down, gone) = (QUEUE_DOWN, "NOT_FOUND - no queue 'q' in vhost '/'");
-    for (exchange, error, waits) in [("x", down, true), ("front", down, true), ("x", gone, false)] {
+    for (exchange, error) in [("x", down), ("front", down), ("x", gone)] {
         let (client, mut peer, _servers) = connected().await;
         let topology = Topology::new()
             .exchange(fanout("front"))
@@ -84,19 +89,21 @@ async fn a_publish_waits_for_the_bindings_behind_its_exchange_unless_they_are_re
             None
         })
         .await;
-        assert_eq!(sent, [waits], "{exchange}: {error}");
+        assert_eq!(sent, [true], "{exchange}: {error}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn after_a_reconnect_a_publish_waits_for_the_bindings_that_may_be_lost() {
     let lasting = fanout("x").durable();
+    // The exchange, the publisher's attempts, and whether the message waits.
     let cases = [
-        (fanout("x"), true),
-        (lasting.clone().auto_delete(), true),
-        (lasting, false),
+        (fanout("x"), 1, true),
+        (lasting.clone().auto_delete(), 1, true),
+        (lasting.clone(), 1, false),
+        (lasting, 8, true),
     ];
-    for (exchange, waits) in cases {
+    for (exchange, attempts, waits) in cases {
         let (client, mut peer, mut servers) = connected().await;
         let topology = Topology::new()
             .exchange(exchange)
@@ -106,7 +113,8 @@ async fn after_a_reconnect_a_publish_waits_for_the_bindings_that_may_be_lost() {
             .unwrap();
         drop(peer);
         let mut peer = servers.accept().await;
-        let (publisher, mut is_sent) = (client.publisher().deadline(seconds(20)), false);
+        let publisher = client.publisher().attempts(attempts).deadline(seconds(20));
+        let mut is_sent = false;
         let publish = publisher.publish("x", "", message(""));
         let published = serve(&mut peer, publish, |method| {
             is_sent |= method.id() == MethodId::BASIC_PUBLISH;

@@ -163,7 +163,7 @@ async fn whoever_misses_a_part_brings_it_back() {
         match way {
             "batch" => {
                 batch.add("x", "", message(""));
-                drop(batch.finish().await);
+                assert!(batch.finish().await.iter().all(Result::is_ok));
             }
             "transaction" => {
                 transaction.publish("x", "", message("")).await.unwrap();
@@ -198,7 +198,9 @@ async fn whoever_misses_a_part_brings_it_back() {
                 .await
                 .is_acked()
         );
-        assert_eq!(broker.queue("q").ready(), 1, "{way}");
+        // A batch sends its own message again after the repair.
+        let expected = if way == "batch" { 2 } else { 1 };
+        assert_eq!(broker.queue("q").ready(), expected, "{way}");
     }
 }
 
