@@ -5,7 +5,7 @@ use amqp_codec::queue;
 use super::*;
 
 impl Wire {
-    fn streamed(self, consumer_tag: &str, delivery_tag: u64) -> Self {
+    pub(super) fn streamed(self, consumer_tag: &str, delivery_tag: u64) -> Self {
         let deliver = basic::Deliver {
             consumer_tag: text(consumer_tag),
             delivery_tag,
