@@ -1,4 +1,5 @@
-//! A queue of a cluster loses members or a consumer. The random workload has the other outages.
+//! A queue of a cluster loses members, its node or a consumer. The random workload has the other
+//! outages.
 //!
 //! `AMQP_CLUSTER_OUTAGE_SECONDS` (default 10) says for how long a queue has no majority. RabbitMQ
 //! needs 65 seconds to answer with an error.
@@ -6,9 +7,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use amqp_client::client::{Delivery, FailureReason, Item};
+use amqp_client::client::{Delivery, FailureReason, Item, NotSentReason};
 use amqp_client::{
-    ConfirmChannel, Connection, Consume, Outcome, QueueDeclare, QueueType, StreamOffset, Topology,
+    Binding, ConfirmChannel, Connection, Consume, Outcome, QueueDeclare, QueueType, StreamOffset,
+    Topology,
 };
 use amqp_test_support::live::confirm_channel;
 use amqp_test_support::wait;
@@ -21,13 +23,20 @@ use crate::load::number;
 use crate::support::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_majority_v4_0() {
-    one_queue_loses_its_majority(Version::V4_0).await;
+async fn one_queue_is_down_v4_0() {
+    one_queue_is_down(Version::V4_0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_majority_v4_3() {
-    one_queue_loses_its_majority(Version::V4_3).await;
+async fn one_queue_is_down_v4_3() {
+    one_queue_is_down(Version::V4_3).await;
+}
+
+/// The cases share a cluster, because it takes long to start.
+async fn one_queue_is_down(version: Version) {
+    let cluster = Cluster::start(version).await;
+    one_queue_loses_its_majority(&cluster).await;
+    a_classic_queue_loses_its_node(&cluster).await;
 }
 
 fn quorum(name: &'static str) -> QueueDeclare {
@@ -37,8 +46,7 @@ fn quorum(name: &'static str) -> QueueDeclare {
 }
 
 /// Stops two members of one queue. The nodes run on, so the metadata store keeps its own majority.
-async fn one_queue_loses_its_majority(version: Version) {
-    let cluster = Cluster::start(version).await;
+async fn one_queue_loses_its_majority(cluster: &Cluster) {
     let nodes = cluster.nodes();
     let proxy = Proxy::start(nodes[0].address()).await;
     let client = connect(options(proxy.address())).await;
@@ -81,6 +89,53 @@ async fn one_queue_loses_its_majority(version: Version) {
         soon("the sick queue", sick.next()).await.unwrap().body(),
         b"milk"
     );
+    until("health", || client.health().is_ready()).await;
+}
+
+/// The queue `near` gets all messages, and `far`, whose node stops, only those with the key `both`.
+async fn a_classic_queue_loses_its_node(cluster: &Cluster) {
+    let [first, home, _] = cluster.nodes();
+    let classic = |name| {
+        QueueDeclare::new(name)
+            .durable()
+            .queue_type(QueueType::Classic)
+    };
+    let owner = confirming(cluster, 1).await;
+    owner.queue_declare(classic("far")).await.unwrap();
+    let proxy = Proxy::start(first.address()).await;
+    let client = connect(options(proxy.address())).await;
+    let topology = Topology::new()
+        .queue(classic("near"))
+        .queue(classic("far"))
+        .binding(Binding::queue("near").to("amq.topic").key("#"))
+        .binding(Binding::queue("far").to("amq.topic").key("both"));
+    client.declare(topology).await.unwrap();
+
+    home.stop().await;
+    reconnected(&client, || proxy.cut_all(Ending::Reset)).await;
+    let hasty = client.publisher().deadline(Duration::from_secs(3));
+    let failed = hasty.publish("amq.topic", "both", message("failed")).await;
+    let reason = failed.unwrap_err().reason;
+    assert!(
+        matches!(reason, FailureReason::NotSent(NotSentReason::NotRestored)),
+        "{reason:?}"
+    );
+
+    let publisher = client.publisher().deadline(Duration::from_secs(180));
+    let held = publisher.publish("amq.topic", "both", message("held"));
+    let outage = async {
+        let other = publisher.publish("amq.topic", "other", message("other"));
+        soon("another route", other).await.unwrap();
+        home.start_again().await;
+    };
+    let (held, ()) = tokio::join!(held, outage);
+    held.unwrap();
+
+    let mut near = consume(&client, "near").await;
+    assert_eq!(next(&mut near).await.body(), b"other");
+    assert_eq!(next(&mut near).await.body(), b"held");
+    let mut far = consume(&client, "far").await;
+    assert_eq!(next(&mut far).await.body(), b"held");
     until("health", || client.health().is_ready()).await;
 }
 

@@ -167,6 +167,8 @@ async fn a_locked_exclusive_queue_holds_nothing() {
 
 const DENIED: &str =
     "ACCESS_REFUSED - read access to exchange 'x' in vhost '/' refused for user 'guest'";
+const NODE_DOWN: &str =
+    "NOT_FOUND - home node 'a@b' of durable queue 'sick' in vhost '/' is down or inaccessible";
 const NO_QUEUE: &str = "NOT_FOUND - no queue 'sick' in vhost '/'";
 
 /// Whether a message for `sick` is sent after a reconnect on which `refuse` decides the answers.
@@ -191,6 +193,12 @@ async fn is_sent_after_a_reconnect(
     // This server confirms nothing.
     published.await.unwrap_err();
     is_sent
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_queue_that_is_down_holds_its_messages_although_it_can_be_bound() {
+    let down = |method| (method == MethodId::QUEUE_DECLARE).then_some(NODE_DOWN);
+    assert!(!is_sent_after_a_reconnect(sick_queue(), down).await);
 }
 
 fn deny_binding(method: MethodId) -> Option<&'static str> {

@@ -1,7 +1,7 @@
 //! The queues and bindings that are not restored, and which messages need them.
 //!
 //! Such an item can stay broken for days. So it holds back only a message that the record routes
-//! to it, and only while the broker could leave the queue out.
+//! to it, and only while the queue could miss that message.
 
 use super::Plan;
 use crate::client::topology::description::Item;
@@ -23,7 +23,7 @@ impl Plan {
             true => HoldFor::Nothing,
             false => hold_for,
         };
-        let is_needed = move |key: &Key| match (hold_for, self.repairs.is_down(key)) {
+        let is_needed = move |key: &Key| match (hold_for, self.repairs.is_unavailable(key)) {
             (HoldFor::Nothing, _) | (HoldFor::Missing, true) => false,
             // A guess about the route would stop all messages of the exchange.
             (HoldFor::MissingOrDown, true) => destinations.reaches(key) == Match::Yes,
@@ -46,7 +46,7 @@ impl Plan {
         }
     }
 
-    /// Whether the broker may lack this part of a route, and would not say so.
+    /// Whether this part of a route may be missing or down, while the other queues get a message.
     fn may_lack(&self, key: &Key) -> bool {
         let Some(repair) = self.repairs.get(key) else {
             return false;
@@ -65,6 +65,8 @@ impl Plan {
             // The broker refuses a publish to a missing exchange, and a binding to one.
             Key::Exchange(_) => false,
             Key::Binding(_) => repair.has_failed || !repair.is_precaution,
+            // RabbitMQ also binds a queue whose node is down.
+            Key::Queue(_) if repair.failure == Some(Failure::Down) => true,
             // A binding that is in order shows that its queue exists.
             Key::Queue(_) => self
                 .record
@@ -79,7 +81,7 @@ impl Plan {
             Some(Failure::Differs) => true,
             // The broker checks the permission before it looks for the item.
             Some(Failure::Denied) => self.record.get(key).is_some_and(|node| !node.may_be_gone),
-            Some(Failure::Down | Failure::Refused) | None => false,
+            Some(Failure::Down | Failure::Temporary | Failure::Refused) | None => false,
         }
     }
 }
