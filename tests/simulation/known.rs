@@ -19,7 +19,7 @@ fn fails_with(seed: u64, complaints: &[&str]) {
 }
 
 #[test]
-fn publishing_goes_on_after_a_binding_was_not_restored() {
+fn fire_and_forget_goes_on_after_a_binding_was_not_restored() {
     fails_with(900_050, &["before its binding"]);
 }
 
