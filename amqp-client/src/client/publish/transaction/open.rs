@@ -19,8 +19,8 @@ use crate::client::publish::publisher::Publisher;
 use crate::client::publish::state::PublishState;
 use crate::client::session::connections::Route;
 use crate::client::session::pool::{Pool, PublishChannel};
-use crate::client::topology::routing::Patience;
-use crate::driver::{self, Yielding};
+use crate::client::topology::hold_for::HoldFor;
+use crate::driver::{Patience, Yielding};
 use crate::error::{CommitError, Error, NotSent};
 use crate::message::{IdOrigin, Publication};
 use crate::proto::Behaviour;
@@ -94,7 +94,7 @@ impl Open {
             self.channel.check(publication).map_err(NotSent::Usage)?;
         }
         client
-            .send_unconfirmed(&self.channel, publication, Patience::Missing)
+            .send_unconfirmed(&self.channel, publication, HoldFor::Missing)
             .await?;
         self.sent.add(publication);
         self.limited.add(client, publication);
@@ -105,7 +105,7 @@ impl Open {
     async fn yield_to_other_tasks(&self) {
         let yielding = Yielding::default();
         let connection = || Some(self.pool.connection.shared());
-        poll_fn(|cx| yielding.poll(cx, driver::Patience::Publishing, connection)).await;
+        poll_fn(|cx| yielding.poll(cx, Patience::Publishing, connection)).await;
         tokio::task::consume_budget().await;
     }
 
