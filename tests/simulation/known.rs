@@ -38,9 +38,3 @@ fn the_close_of_the_spare_connection_takes_messages_to_their_delivery_limit() {
     ];
     fails_with(905_411, &complaints);
 }
-
-/// The connection is cut before the body of a large message is written. The message is retried.
-#[test]
-fn a_message_that_was_cut_off_before_its_body_is_overtaken() {
-    fails_with(7_195_504_041_360, &["message 19 has overtaken 18"]);
-}

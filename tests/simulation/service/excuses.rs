@@ -188,6 +188,10 @@ impl<'a> Excuses<'a> {
             "NOT FORCED: pause before a higher prefetch near the delivery limit"
                 if wait.work == Work::Delivery && self.plan.counts_requeues()
                     && self.is_near_delivery_limit(wait) => 500 * (1 + self.settled_during(wait));
+            // Messages that have failed may crash the process. The client waits until their
+            // requeues have arrived, and lets a worker survive each for two seconds.
+            "NOT FORCED: pause while suspects are separated"
+                if wait.work == Work::Delivery && self.has_had_suspect(wait) => 200 + 2000;
             // While a stream is empty, the client asks from time to time whether it is a new one.
             "NOT FORCED: pause until a new stream is noticed"
                 if wait.work == Work::Delivery && wait.queue.is_some_and(is_replaced) => 1000;
@@ -283,6 +287,15 @@ impl<'a> Excuses<'a> {
     /// Whether the service has had a message of the queue with half of its attempts used up, on the
     /// present channel or before the wait. A lowered prefetch outlasts its channel.
     fn is_near_delivery_limit(&self, wait: &Wait) -> bool {
+        self.has_had_failures(wait, usize::MAX)
+    }
+
+    fn has_had_suspect(&self, wait: &Wait) -> bool {
+        self.has_had_failures(wait, 3)
+    }
+
+    /// Whether that message has had half of its attempts, or at least `enough`.
+    fn has_had_failures(&self, wait: &Wait, enough: usize) -> bool {
         let channels: Vec<usize> = self.channels_of(wait).map(|(number, _)| number).collect();
         let counts = |entry: &Entry, delivery: &Transfer| {
             let is_earlier: bool = entry.queue == wait.queue
@@ -293,7 +306,7 @@ impl<'a> Excuses<'a> {
         self.ledger.messages.iter().any(|entry| {
             self.queue_of(entry).is_some_and(|queue| {
                 let half: usize = (queue.delivery_limit.unwrap_or(20) as usize / 2).max(1);
-                let mut later = entry.deliveries.iter().skip(half);
+                let mut later = entry.deliveries.iter().skip(half.min(enough));
                 queue.kind == Kind::Quorum && later.any(|delivery| counts(entry, delivery))
             })
         })
@@ -478,6 +491,9 @@ impl<'a> Excuses<'a> {
             // The client leaves it to the close, even if it knows the version or the type.
             "NOT FORCED: first attempt lost to a stop, with x-stream-offset"
                 if is_stopped && is_first && self.queue_of(entry)?.is_shovelled;
+            // A message that may crash the process would take this one to the limit.
+            "NOT FORCED: attempt lost to the isolation of a suspect"
+                if delivery.answer == Some(Answer::Requeue) && self.follows_suspect(delivery);
             // The client closes its other connections when it loses the main one.
             "NOT FORCED: attempt lost with another connection"
                 if self.ends_with_another_connection(delivery);
@@ -519,10 +535,20 @@ impl<'a> Excuses<'a> {
     fn has_met_fault(&self, commit: &Commit) -> bool {
         let span: Option<Span> = commit.at_broker.clone();
         span.is_some_and(|span| {
-            let span = *span.start()..=span.end() + FLIGHT;
+            let span = *span.start()..=span.end() + self.plan.deadline.as_millis() as u64;
             self.error(commit.service, Some(commit.queue), span)
                 .is_some()
         })
+    }
+
+    /// For a commit whose results are stored in another order.
+    pub(super) fn reordered_results(&self, commit: &Commit) -> Option<Excuse> {
+        let span: &Span = commit.at_broker.as_ref()?;
+        first! {
+            // The broker rejects one result, and stores the next before that one is sent again.
+            "result overtaken during its retry"
+                if self.plan.confirms_results && self.ledger.had_bad_confirms(span);
+        }
     }
 
     /// For a result of this commit whose message has stayed in its queue.
@@ -724,6 +750,14 @@ impl<'a> Excuses<'a> {
     fn met(&self, entry: &Entry, transfer: &Transfer, cause: Cause) -> bool {
         let mut causes = self.ledger.touching(entry, transfer);
         causes.any(|other| other == cause)
+    }
+
+    /// Whether the channel has had a message that has failed more often than a low limit allows.
+    fn follows_suspect(&self, delivery: &Transfer) -> bool {
+        self.ledger.messages.iter().any(|entry| {
+            let mut later = entry.deliveries.iter().skip(6);
+            later.any(|suspect| suspect.channel == delivery.channel && suspect.tag < delivery.tag)
+        })
     }
 
     fn ends_at_deadline(&self, transfer: &Transfer) -> bool {

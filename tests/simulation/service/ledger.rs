@@ -247,6 +247,17 @@ impl Ledger {
         })
     }
 
+    /// Whether a service still has the channel of a cancelled consumer of the queue. After the
+    /// isolation of a suspect, the next consumer starts only when the program asks for more.
+    pub(super) fn keeps_cancelled(&self, service: usize, queue: usize) -> bool {
+        self.channels.iter().any(|channel| {
+            self.connections[channel.connection] == service
+                && channel.reads.contains(&queue)
+                && channel.cancelled_at.is_some()
+                && channel.ended_at == OPEN
+        })
+    }
+
     /// Ends the incidents with this target that go on and have such a cause.
     pub(super) fn end(&mut self, target: &Target, is_over: fn(Cause) -> bool, now: u64) {
         for incident in &mut self.incidents {

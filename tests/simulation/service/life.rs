@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::incident::{Cause, Incident, Target};
 use super::ledger::{Circumstance, REACTION};
-use super::plan::{READ_MAX, Role, Stay};
+use super::plan::{Kind, READ_MAX, Role, Stay};
 use super::progress::Work;
 use super::stage::{Flag, Stage};
 use super::user::{Service, User};
@@ -196,6 +196,8 @@ async fn watch_health(user: User) {
                 let lately: u64 = stage.now().saturating_sub(REACTION);
                 if has < wants.count()
                     && !stage.ledger().has_cancelled(service.number, number, lately)
+                    && !(queue.kind == Kind::Quorum
+                        && stage.ledger().keeps_cancelled(service.number, number))
                     && knows_its_consumers(&stage, service.number, number)
                 {
                     stage.fault(format_args!(

@@ -68,6 +68,8 @@ impl Work {
         // A broker that may return a message after its ack gets a channel.flow as a barrier,
         // which may wait for an earlier one.
         let confirm: u64 = 1 + 2 * u64::from(plan.is_unrecognized());
+        // A commit into a quorum queue tries its largest message out, and then needs confirms.
+        let with_confirms = OPEN + 1 + OPEN + confirm;
         Some(match self {
             // Two connections. Then exchanges, queues and bindings, each on a new channel.
             Work::Start => 2 * CONNECT + 3 * 2,
@@ -76,9 +78,11 @@ impl Work {
             Work::Change(calls) => (1 + calls * 2) * 2,
             Work::Publish(rounds) => OPEN + rounds * confirm,
             Work::Send => OPEN,
-            Work::Commit => QUESTION + OPEN + 1,
+            Work::Commit => QUESTION + OPEN + 1 + with_confirms,
             // A rollback and the commit of requeues may come first.
-            Work::CommitWithAcks => 2 + QUESTION + 1,
+            Work::CommitWithAcks => {
+                2 + QUESTION + 1 + u64::from(plan.confirms_results) * with_confirms
+            }
             // A dropped consumer of the queue ends first.
             Work::Consume => END + QUESTION + OPEN + 1,
             Work::Get => END + 2,

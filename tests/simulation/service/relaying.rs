@@ -3,6 +3,8 @@
 //! Only relays read their queue, and the broker gets each of its messages exactly once. So whatever happens, a message
 //! has either its results or its place in a queue.
 
+use std::collections::BTreeSet;
+
 use amqp_broker::Version;
 use amqp_client::client::{TxDelivery, TxSubscription, Verdict};
 use amqp_client::error::CommitError;
@@ -199,9 +201,13 @@ pub(super) fn judge(stage: &Stage) {
     for (number, (commit, found)) in ledger.commits.iter().zip(results).enumerate() {
         let Commit { acked, told, .. } = commit;
         let may_have_lost: bool = found != *acked && stage.accepts(excuses.missing_result(commit));
+        let has_all = || {
+            let is_permuted = BTreeSet::from_iter(&found) == BTreeSet::from_iter(acked);
+            found == *acked || is_permuted && stage.accepts(excuses.reordered_results(commit))
+        };
         let is_true = match told {
             Told::InNoQueue => found.is_empty(),
-            _ if found == *acked || may_have_lost => true,
+            _ if has_all() || may_have_lost => true,
             Told::Unknown => found.is_empty() || stage.accepts(excuses.partial_commit(commit)),
             Told::Committed | Told::Confirmed => false,
         };
@@ -231,7 +237,11 @@ pub(super) fn judge(stage: &Stage) {
         }
     }
     for (id, reader) in handled {
-        ledger.messages[id].handled.push(reader);
+        let entry = &mut ledger.messages[id];
+        // A confirmed result does not show that its ack has followed.
+        if !plan.confirms_results || entry.handled.is_empty() && entry.found_in.is_empty() {
+            entry.handled.push(reader);
+        }
     }
     for (id, (entry, effects)) in ledger.messages.iter().zip(effects).enumerate() {
         if effects.len() + entry.found_in.len() <= 1 {

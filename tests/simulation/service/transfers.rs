@@ -210,7 +210,8 @@ impl Transfers {
             }
             Body::Result { commit } => {
                 self.results.insert(self.last_publish, commit);
-                ledger.commits[commit].at_broker = Some(now..=now);
+                let span = &mut ledger.commits[commit].at_broker;
+                *span = Some(span.as_ref().map_or(now, |span| *span.start())..=now);
             }
             Body::Other => {}
         }

@@ -550,6 +550,8 @@ async fn a_quorum_queue_under_load_keeps_the_order_through_cuts_and_restarts_on_
         .durable()
         .queue_type(QueueType::Quorum);
     client.declare(Topology::new().queue(queue)).await.unwrap();
+    // A node that is killed within half a second of the declaration forgets the queue's messages.
+    node.sync().await;
     let publisher = (client.publisher().ordered()).deadline(Duration::from_secs(300));
     let calls = stream::iter(0..count).map(|it| publisher.publish("", "log", numbered(it)));
     let mut outcomes = calls.buffered(500);
