@@ -171,7 +171,7 @@ pub use amqp_codec::link::Batch;
 pub(crate) use brokers::Behaviour;
 pub use connection::Connection;
 #[cfg(feature = "tokio")]
-pub(crate) use delivery::{DELIVERY_COUNTS, STREAM_OFFSET};
+pub(crate) use delivery::STREAM_OFFSET;
 pub use delivery::{Death, Delivery, DeliveryTag, Settle};
 pub use event::{Event, Reply};
 pub use handshake::ServerInfo;

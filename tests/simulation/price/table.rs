@@ -282,23 +282,23 @@ pub(super) fn rows() -> Vec<Row> {
             .sends("channel.open, 180 queue.declare")
             .peak_channels(3),
         row!(client::commit_a_large_result_and_299_small_ones)
-            .round_trips(OPEN + DECLARE + OPEN + SELECT + OPEN + 300 * ASK_LENGTH)
+            .round_trips(OPEN + DECLARE + OPEN + 300 * ASK_LENGTH)
             .round_trips(OPEN + SELECT + 300 * CONFIRM)
             .sends(PUBLISHER)
             .sends(QUEUE)
-            .sends("channel.open, tx.select, 300 basic.publish")
+            .sends("300 basic.publish")
             .sends("channel.open, 300 queue.declare")
-            .peak_channels(3),
+            .peak_channels(2),
         // The first commit of several messages tries out whether the broker takes their size.
         row!(client::commit_5_times_into_ten_queues_with_limits)
-            .round_trips(OPEN + DECLARE + OPEN + SELECT + OPEN + 5 * ASK_LENGTH)
+            .round_trips(OPEN + DECLARE + OPEN + 5 * ASK_LENGTH)
             .round_trips(OPEN + SELECT + ROLLBACK)
             .sends("channel.open, tx.select, basic.publish, tx.rollback")
             .round_trips(OPEN + SELECT + 5 * CONFIRM)
             .sends(PUBLISHER)
             .sends("10 channel.open, 10 queue.declare")
-            .sends("channel.open, tx.select, 50 basic.publish")
+            .sends("50 basic.publish")
             .sends("10 channel.open, 50 queue.declare")
-            .peak_channels(12),
+            .peak_channels(11),
     ]
 }

@@ -491,9 +491,9 @@ impl<'a> Excuses<'a> {
             // The client leaves it to the close, even if it knows the version or the type.
             "NOT FORCED: first attempt lost to a stop, with x-stream-offset"
                 if is_stopped && is_first && self.queue_of(entry)?.is_shovelled;
-            // A message that may crash the process would take this one to the limit.
-            "NOT FORCED: attempt lost to the isolation of a suspect"
-                if delivery.answer == Some(Answer::Requeue) && self.follows_suspect(delivery);
+            // A worker gives its spare batch back, which the consumer timeout would take anyway.
+            "NOT FORCED: attempt lost with a spare batch"
+                if delivery.answer == Some(Answer::Requeue) && self.has_slow_batches(entry);
             // The client closes its other connections when it loses the main one.
             "NOT FORCED: attempt lost with another connection"
                 if self.ends_with_another_connection(delivery);
@@ -752,12 +752,12 @@ impl<'a> Excuses<'a> {
         causes.any(|other| other == cause)
     }
 
-    /// Whether the channel has had a message that has failed more often than a low limit allows.
-    fn follows_suspect(&self, delivery: &Transfer) -> bool {
-        self.ledger.messages.iter().any(|entry| {
-            let mut later = entry.deliveries.iter().skip(6);
-            later.any(|suspect| suspect.channel == delivery.channel && suspect.tag < delivery.tag)
-        })
+    fn has_slow_batches(&self, entry: &Entry) -> bool {
+        let is_worker =
+            |role: &Role| matches!(role, Role::Worker(queue, _) if Some(*queue) == entry.queue);
+        self.queue_of(entry)
+            .is_some_and(|queue| queue.consumer_timeout)
+            && self.plan.services.iter().flatten().any(is_worker)
     }
 
     fn ends_at_deadline(&self, transfer: &Transfer) -> bool {

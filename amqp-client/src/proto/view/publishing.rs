@@ -1,5 +1,6 @@
 //! Checks and publishes messages.
 
+use amqp_codec::connection::TuneOk;
 use amqp_codec::content::Property;
 use amqp_codec::frame::FRAME_OVERHEAD;
 use amqp_codec::{MethodId, ReplyCode};
@@ -199,6 +200,18 @@ fn direct_reply_error() -> UsageError {
     UsageError::WrongFunction {
         method: MethodId::BASIC_PUBLISH,
         advice: "publish a direct reply outside of the transaction, or this broker mixes up the bodies of the commit",
+    }
+}
+
+impl Message {
+    /// Fails if a channel in confirm mode can never send this message.
+    pub(crate) fn check_for_confirms(&self, negotiated: Option<TuneOk>) -> Result<(), UsageError> {
+        if let Some(property) = self.invalid_property() {
+            return Err(invalid_property_error(self, property));
+        }
+        let added = FRAME_OVERHEAD + CONTENT_HEADER_FIXED + TABLE_PREFIX_LEN + RETURN_HEADER_LEN;
+        let size = self.encoded_properties().encoded_len();
+        check_fits(size.saturating_add(added), &negotiated)
     }
 }
 

@@ -7,10 +7,11 @@ use amqp_broker::{Broker, Version};
 use amqp_client::QueueType::{Classic, Quorum};
 use amqp_client::client::Verdict::Ack;
 use amqp_client::client::{FailureReason, NotSentReason, Transaction};
-use amqp_client::codec::MethodId;
+use amqp_client::codec::{MethodId, ReplyCode};
 use amqp_client::prelude::*;
 use amqp_tests::Log;
 use futures_util::FutureExt;
+use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::queue::*;
@@ -238,8 +239,12 @@ async fn a_transaction_keeps_its_order_and_shows_nothing_before_its_commit() {
 async fn a_transaction_with_a_message_that_the_broker_refuses_stores_nothing() {
     let (broker, client) = stage().await;
     let foreign = Message::new("9").user_id("another");
-    for (exchange, refused) in [("missing", Message::new("9")), ("", foreign)] {
-        let mut transaction = begin(&client, &["classic", "quorum"]).await;
+    for (earlier, exchange, refused) in [
+        (&["classic", "quorum"][..], "missing", Message::new("9")),
+        (&["classic", "quorum"], "", foreign.clone()),
+        (&["classic"], "", foreign),
+    ] {
+        let mut transaction = begin(&client, earlier).await;
         transaction
             .publish(exchange, "quorum", refused)
             .await
@@ -263,6 +268,44 @@ async fn a_transaction_that_is_stored_in_part_is_unknown() {
     let result = begin(&client, &["classic", "quorum"]).await.commit().await;
     assert!(matches!(result, Err(CommitError::Unknown(_))), "{result:?}");
     assert_eq!(stored(&broker, "classic"), [0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_exchange_that_vanishes_during_a_commit_leaves_it_unknown() {
+    let (broker, client) = stage().await;
+    drop(begin(&client, &["both"; 2]).await.commit().await.unwrap());
+    broker.on_publish(None).hold().once();
+    let text = "NOT_FOUND - no exchange 'both' in vhost '/'";
+    broker
+        .on_publish(None)
+        .close(ReplyCode::NOT_FOUND, text)
+        .always();
+    let result = begin(&client, &["both"; 2]).await.commit().await;
+    assert!(matches!(result, Err(CommitError::Unknown(_))), "{result:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_transactions_than_channels_commit_at_once() {
+    let (broker, _owner) = stage().await;
+    let options = quick(ConnectOptions::new().channel_max(8));
+    let client = connect(over_pipes(options, broker.clone())).await;
+    let topology = Topology::new().queue(queue("quorum", Quorum));
+    client.declare(topology).await.unwrap();
+
+    for destinations in [&["quorum"][..], &["classic", "quorum"]] {
+        let commit = async || begin(&client, destinations).await.commit().await;
+        let results = join_all((0..30).map(|_| commit())).await;
+        assert!(results.iter().all(Result::is_ok), "{results:?}");
+    }
+    assert_eq!(broker.queue("quorum").ready(), 60);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_commit_may_take_longer_than_one_deadline() {
+    let (broker, client) = stage().await;
+    broker.on_publish("quorum").delay(20 * SECOND).always();
+    let mut transaction = begin(&client, &["quorum"; 3000]).await;
+    assert!(transaction.commit().await.unwrap().returned.is_empty());
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,6 @@
-//! The channel of a `Transaction`, and what has been published since its last commit.
+//! What a `Transaction` has published since its last commit.
 //!
-//! A message normally goes to that channel at once. From the first one that
+//! A message normally goes to a channel in transaction mode at once. From the first one that
 //! [needs a confirm](confirmed), the client keeps the messages instead. At the commit they follow
 //! the others, so each queue gets its messages in order.
 
@@ -21,12 +21,14 @@ use crate::client::session::connections::Route;
 use crate::client::session::pool::{Pool, PublishChannel};
 use crate::client::topology::hold_for::HoldFor;
 use crate::driver::{Patience, Yielding};
-use crate::error::{CommitError, Error, NotSent};
+use crate::error::{Closed, CommitError, Error, NotSent};
 use crate::message::{IdOrigin, Publication};
 use crate::proto::Behaviour;
 
 pub(super) struct Open {
-    pub(super) channel: PublishChannel<TxChannel>,
+    /// `None` if all messages get confirms. Their commit needs a channel of its own, and would wait
+    /// for ever if other transactions held all channels.
+    pub(super) channel: Option<PublishChannel<TxChannel>>,
     pub(super) route: Route<'static>,
     broker: Behaviour,
     pool: Arc<Pool>,
@@ -50,12 +52,19 @@ impl Open {
     pub(super) async fn new(
         client: &PublishState,
         route: Route<'static>,
+        first: &Publication,
     ) -> Result<Self, FailureReason> {
         let open = |pool: Arc<Pool>| async move {
-            let channel = pool.publishing_channel().await?;
+            let channel = match client.topology.may_reach_quorum(first) {
+                true => None,
+                false => {
+                    let channel = pool.publishing_channel().await?;
+                    Some(channel.select(Channel::tx_select).await?)
+                }
+            };
             let broker = pool.connection.broker();
             Ok::<_, Error>(Open {
-                channel: channel.select(Channel::tx_select).await?,
+                channel,
                 route,
                 broker,
                 pool,
@@ -72,6 +81,15 @@ impl Open {
         self.sent.is_empty() && self.held.is_empty()
     }
 
+    /// Whether the channel of the last transaction can take the next one.
+    pub(super) fn is_reusable(&self, route: Route<'static>) -> bool {
+        self.route == route && self.channel.is_some() && self.close_reason().is_none()
+    }
+
+    fn close_reason(&self) -> Option<Arc<Closed>> {
+        self.channel.as_ref()?.close_reason()
+    }
+
     /// Sends a message, or keeps it for the commit.
     pub(super) async fn add(
         &mut self,
@@ -79,41 +97,50 @@ impl Open {
         publication: &Publication,
         origin: IdOrigin,
     ) -> Result<(), FailureReason> {
+        let Some(channel) = &self.channel else {
+            return self.hold(publication, origin).await;
+        };
         warn_if_no_rollback(self.broker);
-        if !self.broker.rolls_back
+        let is_held = !self.broker.rolls_back
             || !self.held.is_empty()
-            || client.topology.may_reach_quorum(publication)
-        {
-            self.yield_to_other_tasks().await;
-            self.channel.check(publication).map_err(NotSent::Usage)?;
-            return self.held.push(publication, origin);
+            || client.topology.may_reach_quorum(publication);
+        // A channel that has ended need not wait for the disk.
+        if is_held || channel.low_disk.is_low() {
+            channel.check(publication).map_err(NotSent::Usage)?;
+        }
+        if is_held {
+            return self.hold(publication, origin).await;
         }
 
-        // A channel that has ended need not wait for the disk.
-        if self.channel.low_disk.is_low() {
-            self.channel.check(publication).map_err(NotSent::Usage)?;
-        }
-        client
-            .send_unconfirmed(&self.channel, publication, HoldFor::Missing)
-            .await?;
+        (client.send_unconfirmed(channel, publication, HoldFor::Missing)).await?;
         self.sent.add(publication);
         self.limited.add(client, publication);
         Ok(())
     }
 
-    /// A loop of publishes that send nothing would otherwise keep its thread for itself.
-    async fn yield_to_other_tasks(&self) {
+    async fn hold(
+        &mut self,
+        publication: &Publication,
+        origin: IdOrigin,
+    ) -> Result<(), FailureReason> {
+        // A loop of publishes that send nothing would keep its thread for itself.
         let yielding = Yielding::default();
-        let connection = || Some(self.pool.connection.shared());
-        poll_fn(|cx| yielding.poll(cx, Patience::Publishing, connection)).await;
+        let connection = &self.pool.connection;
+        poll_fn(|cx| yielding.poll(cx, Patience::Publishing, || Some(connection.shared()))).await;
         tokio::task::consume_budget().await;
+
+        let checked = publication
+            .message
+            .check_for_confirms(connection.negotiated());
+        checked.map_err(FailureReason::Invalid)?;
+        self.held.push(publication, origin)
     }
 
-    /// Returns why a later message of the transaction was not sent. A transaction does not outlive
-    /// its connection, so the client may be connected again by now.
+    /// Returns why a later message of the transaction was not sent. A channel does not outlive its
+    /// connection, so the client may be connected again by now.
     pub(super) fn explain(&self, client: &PublishState, reason: FailureReason) -> FailureReason {
         let (FailureReason::NotSent(NotSentReason::Disconnected), Some(closed)) =
-            (&reason, self.channel.close_reason())
+            (&reason, self.close_reason())
         else {
             return reason;
         };
@@ -126,28 +153,26 @@ impl Open {
         })
     }
 
-    /// Fails if the channel has ended, and the transaction with it.
-    fn check(&self, held: &Held) -> Result<(), CommitError> {
-        let first = held.publications().next();
-        let checked = first.map_or(Ok(()), |first| self.channel.check(first));
-        checked.map_err(CommitError::NotCommitted)
-    }
-
     /// Sends `held` on the channel too, and commits it.
     async fn commit(
         &mut self,
         client: &PublishState,
         held: &Held,
     ) -> Result<Committed, CommitError> {
-        self.check(held)?;
+        let Some(channel) = &mut self.channel else {
+            return Ok(Committed::default());
+        };
         for publication in held.publications() {
+            channel
+                .check(publication)
+                .map_err(CommitError::NotCommitted)?;
             self.sent.add(publication);
         }
-        let sent = held.send(client, &self.channel).await;
+        let sent = held.send(client, channel).await;
         sent.map_err(|failure| CommitError::unknown(Error::other(failure)))?;
 
-        let committed = self.channel.commit().await?;
-        self.channel.note_success();
+        let committed = channel.commit().await?;
+        channel.note_success();
         std::mem::take(&mut self.sent).committed(client, &committed);
         Ok(committed)
     }
@@ -157,12 +182,13 @@ impl Commit {
     /// Sets `is_sent` at the moment from which a drop of the future would leave a part undone.
     pub(super) async fn run(&mut self, is_sent: &AtomicBool) -> Result<Committed, CommitError> {
         let held = [std::mem::take(&mut self.open.held)];
-        let result =
-            match confirmed::is_needed(&self.publisher.client, &self.shared.precheck, &held) {
-                true => Box::pin(self.with_confirms(&held, is_sent)).await,
-                false => self.in_transaction(&held[0]).await,
-            };
-        if let (Err(_), Some(closed)) = (&result, self.open.channel.close_reason()) {
+        let needs_confirms = self.open.channel.is_none()
+            || confirmed::is_needed(&self.publisher.client, &self.shared.precheck, &held);
+        let result = match needs_confirms {
+            true => Box::pin(self.with_confirms(&held, is_sent)).await,
+            false => self.in_transaction(&held[0]).await,
+        };
+        if let (Err(_), Some(closed)) = (&result, self.open.close_reason()) {
             self.open.sent.failed(&self.publisher.client, &closed);
         }
         result
@@ -179,22 +205,24 @@ impl Commit {
         is_sent: &AtomicBool,
     ) -> Result<Committed, CommitError> {
         let _delays_close = self.shared.running.subscribe();
-        self.open.check(&held[0])?;
-        confirmed::check(&self.publisher.client, &self.shared.precheck, held).await?;
+        let has_earlier = !self.open.sent.is_empty();
+        if !has_earlier {
+            self.open.channel = None;
+        }
+        let precheck = &self.shared.precheck;
+        self.open.pool =
+            confirmed::check(&self.publisher.client, precheck, held, has_earlier).await?;
         self.look_for_room(&held[0]).await?;
-        self.open.check(&held[0])?;
 
         is_sent.store(true, Ordering::Relaxed);
-        let (publisher, precheck) = (&self.publisher, &self.shared.precheck);
-        if self.open.sent.is_empty() {
-            return Ok(confirmed::send(publisher, precheck, held).await?);
-        }
-        let mut committed = self
-            .open
-            .commit(&publisher.client, &Held::default())
-            .await?;
-        let rest = confirmed::send(publisher, precheck, held).await;
-        let rest = rest.map_err(|failed| failed.error.after_partial_effect())?;
+        let mut committed = (self.open.commit(&self.publisher.client, &Held::default())).await?;
+        self.open.channel = None;
+        let rest = confirmed::send(&self.publisher, &self.shared.precheck, held).await;
+        let rest = rest.map_err(|failed| match has_earlier {
+            true => failed.error.after_partial_effect(),
+            false => failed.error,
+        })?;
+        self.shared.precheck.trust_messages();
         committed.returned.extend(rest.returned);
         Ok(committed)
     }
@@ -207,7 +235,7 @@ impl Commit {
         let gates = &self.shared.gates;
         match (self.full_queues.check(client, &open.pool, gates, &parts)).await {
             // The commit itself reports a channel that has ended.
-            Err(refusal) if open.channel.close_reason().is_none() => {
+            Err(refusal) if open.close_reason().is_none() => {
                 Err(CommitError::not_sent(refusal.error))
             }
             Ok(()) | Err(_) => Ok(()),
