@@ -23,7 +23,9 @@ const SECOND: Duration = Duration::from_secs(1);
 /// A broker in memory, and a client whose topology has the classic queues `in` and `classic`, and
 /// the quorum queue `quorum`. The exchange `both` leads to the last two.
 async fn stage() -> (Arc<Broker>, Client) {
-    let broker = Broker::builder().version(Version::V4_3);
+    let broker = Broker::builder()
+        .version(Version::V4_3)
+        .transaction_messages_max(10_000);
     let broker = Arc::new(broker.start().await.unwrap());
     let client = connect(over_pipes(quick(ConnectOptions::new()), broker.clone())).await;
     let topology = Topology::new()
