@@ -59,7 +59,8 @@ impl Delivery {
         let Some(received) = self.received() else {
             return false;
         };
-        let (client, feed) = (&received.client, &received.source.feed);
+        let client = &received.client;
+        let feed = &received.source.feed;
         let facts = client.topology.facts(received.queue());
         if facts.auto_delete || !owner::can_change_prefetch(client, feed) {
             return false;

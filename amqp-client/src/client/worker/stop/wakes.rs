@@ -87,7 +87,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn nothing_is_taken_between_the_wake_of_the_stop_and_its_poll() {
-        let (stop, signal) = (Wakes::new(), Notify::new());
+        let stop = Wakes::new();
+        let signal = Notify::new();
         let mut watch = pin!(stop.watch(signal.notified()));
         let take = || timeout(LONG, stop.unless_stopped(|_| Poll::Ready(())));
         assert!(
