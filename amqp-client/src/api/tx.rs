@@ -53,13 +53,10 @@ impl TxChannel {
     pub(crate) fn doubt(&self, error: CommitError) -> CommitError {
         match error {
             error if self.core.rolls_back() => error,
-            CommitError::NotCommitted(cause) => CommitError::unknown(cause),
             CommitError::Refused(refused) => {
                 CommitError::unknown(UsageError::ChannelClosed(refused.closed))
             }
-            CommitError::NotSent(cause) | CommitError::Unknown(cause) => {
-                CommitError::Unknown(cause)
-            }
+            error => error.after_partial_effect(),
         }
     }
 

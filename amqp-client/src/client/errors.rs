@@ -28,13 +28,4 @@ impl CommitError {
     pub(super) fn not_sent(error: Error) -> Self {
         CommitError::NotSent(Arc::new(error))
     }
-
-    /// Corrects an error that claims no effect, if an earlier step of the commit has had one.
-    pub(super) fn after_partial_effect(self) -> Self {
-        match self {
-            CommitError::NotCommitted(cause) => CommitError::unknown(cause),
-            CommitError::NotSent(cause) => CommitError::Unknown(cause),
-            CommitError::Refused(_) | CommitError::Unknown(_) => self,
-        }
-    }
 }

@@ -82,6 +82,15 @@ impl CommitError {
     pub(crate) fn unknown(error: impl Into<Error>) -> Self {
         CommitError::Unknown(Arc::new(error.into()))
     }
+
+    /// Corrects an error that claims no effect, if a part of the commit may have had one.
+    pub(crate) fn after_partial_effect(self) -> Self {
+        match self {
+            CommitError::NotCommitted(cause) => CommitError::unknown(cause),
+            CommitError::NotSent(cause) => CommitError::Unknown(cause),
+            CommitError::Refused(_) | CommitError::Unknown(_) => self,
+        }
+    }
 }
 
 impl StdError for CommitError {

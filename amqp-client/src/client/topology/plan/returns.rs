@@ -54,10 +54,9 @@ impl Plan {
                 items.extend(binding.ends().iter().chain([binding]).cloned());
             }
         }
-        let is_temporary = |queue: &Item| queue.is_exclusive() || queue.is_auto_delete();
         items.retain(|key| {
             let queue = key.queue().and_then(|queue| self.record.item(queue));
-            !queue.is_some_and(is_temporary)
+            !queue.is_some_and(Item::is_temporary_queue)
         });
 
         let has_failed = |key: &Key| {
