@@ -67,7 +67,9 @@ fn of_a_client(client: &Client) {
     send_and_sync(client.consume(any()));
     send_and_sync(client.consume_tx(any()));
     send_and_sync(client.get("queue"));
+    send(client.replay("from", "to", |_| true));
     send(client.replay_parked("queue"));
+    send_and_sync(client.queue_length("queue"));
     send_and_sync(client.flush());
     send_and_sync(client.close());
     send(any::<Worker>().run(|_| ready(Ok::<_, Error>(())), ready(())));

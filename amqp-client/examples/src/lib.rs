@@ -25,6 +25,14 @@ pub fn step(name: &str) {
     }
 }
 
+/// Returns a hundredth of `delay` if the environment variable `SHORT_DELAYS` is set, and else all of it.
+pub fn shorten_for_tests(delay: std::time::Duration) -> std::time::Duration {
+    match std::env::var_os("SHORT_DELAYS") {
+        Some(_) => delay / 100,
+        None => delay,
+    }
+}
+
 /// Returns `AMQP_URL` if it is set. Otherwise starts an in-memory broker and returns its URL. That broker runs until
 /// the program ends.
 ///

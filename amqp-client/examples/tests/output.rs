@@ -7,6 +7,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use amqp_broker::Broker;
+use amqp_client::{Client, Message, Topology};
 
 /// Runs a program to completion, and returns the lines that it printed.
 fn run(program: &str, arguments: &[&str]) -> Vec<String> {
@@ -196,13 +197,20 @@ async fn batches() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn parked() {
     let broker = Broker::start().await.unwrap();
-    let (jobs, parked) = (broker.queue("jobs"), broker.queue("jobs.parked"));
-    jobs.declare();
-    jobs.put("tea\x1b");
-    let client = amqp_client::Client::connect(broker.url()).await.unwrap();
-    let worker = client.worker("jobs").retries(1, Duration::ZERO);
-    let stop = async { drop(parked.wait_for(1).await) };
-    worker.run(async |_| Err("no"), stop).await.unwrap();
+    let client = Client::connect(broker.url()).await.unwrap();
+    let topology = Topology::new().work_queue("jobs");
+    client.declare(topology).await.unwrap();
+    for id in ["dead", "one", "two\x1b"] {
+        let job = Message::new("tea\x1b").message_id(id);
+        client.publisher().publish("", "jobs", job).await.unwrap();
+    }
+    client.get("jobs").await.unwrap().unwrap().reject();
+    let worker = client
+        .worker("jobs")
+        .concurrency(1)
+        .retries(0, Duration::ZERO);
+    let stop = async { drop(broker.queue("jobs.parked").wait_for(2).await) };
+    worker.run(async |_| Err("no\n"), stop).await.unwrap();
     let run = |arguments: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_parked"));
         let output = command
@@ -215,12 +223,39 @@ async fn parked() {
             String::from_utf8(output.stdout).unwrap(),
         )
     };
-    let listed = "\"tea\\u{1b}\" with the key \"jobs\" failed 2 times: \"no\"\n1 parked\n";
-    assert_eq!(run(&["jobs"]), (true, listed.into()));
+    let list = |arguments: &[&str]| {
+        let (_, listed) = run(arguments);
+        // A time of this century, such as `time=2027-01-05T06:00:00Z`.
+        let is_time = |word: &&str| word.starts_with("time=20") && word.ends_with('Z');
+        let words = listed.split(' ').filter(|word| !is_time(word));
+        Vec::from_iter(words).join(" ")
+    };
+    let lengths = || ["jobs", "jobs.parked", "jobs.dead"].map(|name| broker.queue(name).ready());
+
+    let parked = r#"id="one" key="jobs" error="no\n" body="tea\u{1b}"
+id="two\u{1b}" key="jobs" error="no\n" body="tea\u{1b}"
+2 in jobs.parked
+"#;
+    assert_eq!(list(&["jobs"]), parked);
+    let dead = r#"id="dead" key="jobs" error="rejected" body="tea\u{1b}"
+1 in jobs.dead
+"#;
+    assert_eq!(list(&["jobs", "--from", "jobs.dead"]), dead);
     assert_eq!(run(&["jobs", "--replya"]), (false, String::new()));
-    assert_eq!((jobs.ready(), parked.ready()), (0, 1));
-    assert_eq!(run(&["jobs", "--replay"]), (true, "1 replayed\n".into()));
-    assert_eq!((jobs.ready(), parked.ready()), (1, 0));
+    assert_eq!(run(&["jobs", "--replay", "dead"]), (false, String::new()));
+    assert_eq!(lengths(), [0, 2, 1]);
+
+    for (arguments, left) in [
+        (&["jobs", "--replay", "one"][..], [1, 1, 1]),
+        (
+            &["jobs", "--from", "jobs.dead", "--replay", "dead"],
+            [2, 1, 0],
+        ),
+        (&["jobs", "--replay"], [3, 0, 0]),
+    ] {
+        assert_eq!(run(arguments), (true, "1 replayed\n".into()));
+        assert_eq!(lengths(), left);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -138,6 +138,19 @@ pub enum ClientEvent {
         /// Its routing key.
         routing_key: ShortStr<'static>,
     },
+    /// A [`Worker`](super::Worker) has given up on a message, and the broker has confirmed its copy
+    /// in the queue `NAME.parked`.
+    #[non_exhaustive]
+    MessageParked {
+        /// The queue of the worker.
+        queue: ShortStr<'static>,
+        /// The id of the message, if it has one.
+        message_id: Option<ShortStr<'static>>,
+        /// The number of its last attempt.
+        attempt: u32,
+        /// The error of that attempt.
+        error: String,
+    },
 }
 
 impl ClientEvent {
@@ -178,6 +191,21 @@ impl ClientEvent {
                     routing_key = %OneLine(routing_key),
                     "confirms keep timing out: the broker is overloaded or blocked, a queue has no \
                      majority, or this node is cut off"
+                );
+            }
+            ClientEvent::MessageParked {
+                queue,
+                message_id,
+                attempt,
+                error,
+            } => {
+                let message_id = message_id.as_ref().map(tracing::field::debug);
+                tracing::warn!(
+                    ?queue,
+                    message_id,
+                    attempt,
+                    ?error,
+                    "a message has failed, and is parked"
                 );
             }
             ClientEvent::NotRenewed { error } => {

@@ -39,6 +39,7 @@ pub struct Health {
     in_flight: u64,
     oldest_in_flight: Duration,
     latency: Option<Duration>,
+    oldest_call: Duration,
 }
 
 /// A reason why the client is not ready.
@@ -73,7 +74,8 @@ pub enum NotReady {
     /// The subscription to this queue gets no more messages, because deliveries that the application has dropped
     /// unsettled, or that are [too large](crate::error::MessageTooLarge), fill its prefetch limit.
     Stalled(ShortStr<'static>),
-    /// A worker holds a failed message that no queue takes, or a server may not reply. The text says why.
+    /// The handler of a worker is [unavailable](crate::client::HandlerError::unavailable), a worker
+    /// holds a failed message that no queue takes, or a server may not reply. The text says why.
     Handling(String),
     /// The client is connected, but the broker has just cost it a connection by violating the protocol, and may do so
     /// again. The text names the violation. The report ends after ten seconds without another one.
@@ -81,6 +83,8 @@ pub enum NotReady {
     /// The unread deliveries of the subscription to this queue exceed its
     /// [budget](crate::Consume::budget), so everything else on its connection has to wait.
     BufferFull(ShortStr<'static>),
+    /// The age of the oldest running call of a handler exceeds the limit. Contains that age.
+    OldestCall(Duration),
 }
 
 impl Health {
@@ -129,6 +133,7 @@ impl Health {
             in_flight: metrics.in_flight,
             oldest_in_flight: metrics.oldest_in_flight,
             latency: parts.recorder.recent_latency(),
+            oldest_call: metrics.oldest_call,
         }
     }
 
@@ -148,6 +153,15 @@ impl Health {
     pub fn confirm_latency(mut self, limit: Duration) -> Self {
         let slow = self.latency.filter(|latency| *latency > limit);
         self.causes.extend(slow.map(NotReady::ConfirmLatency));
+        self
+    }
+
+    /// Adds a check that fails if a call of the handler of a worker or server has been running for
+    /// longer than `age`.
+    pub fn oldest_call(mut self, age: Duration) -> Self {
+        if self.oldest_call > age {
+            self.causes.push(NotReady::OldestCall(self.oldest_call));
+        }
         self
     }
 
@@ -245,6 +259,7 @@ impl fmt::Display for NotReady {
             }
             NotReady::InFlight(publishes) => write!(f, "{publishes} publishes in flight"),
             NotReady::OldestInFlight(age) => write!(f, "a publish in flight for {age:.1?}"),
+            NotReady::OldestCall(age) => write!(f, "a handler has been running for {age:.1?}"),
             NotReady::ConfirmLatency(latency) => write!(f, "confirms take {latency:.1?}"),
             NotReady::Backlog { name, waiting } => write!(
                 f,

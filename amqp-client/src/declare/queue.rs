@@ -222,6 +222,27 @@ impl QueueDeclare {
     }
 }
 
+/// The same as [`QueueDeclare::new`].
+impl From<&str> for QueueDeclare {
+    fn from(name: &str) -> Self {
+        QueueDeclare::new(name)
+    }
+}
+
+/// The same as [`QueueDeclare::new`].
+impl From<&String> for QueueDeclare {
+    fn from(name: &String) -> Self {
+        QueueDeclare::new(name)
+    }
+}
+
+/// The same as [`QueueDeclare::new`].
+impl From<String> for QueueDeclare {
+    fn from(name: String) -> Self {
+        QueueDeclare::new(name)
+    }
+}
+
 /// The reply to a queue declaration. Calls that take a name accept a reference to its `name`:
 ///
 /// ```no_run

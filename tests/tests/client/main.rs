@@ -55,6 +55,7 @@ mod live;
 mod load;
 mod missing;
 mod names;
+mod operating;
 mod order;
 mod outbox;
 mod publishing;

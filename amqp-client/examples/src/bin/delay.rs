@@ -7,34 +7,16 @@ use std::time::Duration;
 use amqp_client::prelude::*;
 use tokio::time::Instant;
 
-/// Keeps each message for `delay`, and then until the queue `target` has taken it.
-fn delay_queue(name: &str, delay: Duration, target: &str) -> QueueDeclare {
-    QueueDeclare::new(name)
-        .durable()
-        .message_ttl(delay)
-        .dead_letter_exchange("")
-        .dead_letter_routing_key(target)
-        // Without all three, RabbitMQ drops a message whose target is missing or full.
-        .queue_type(QueueType::Quorum)
-        .dead_letter_strategy(DeadLetterStrategy::AtLeastOnce)
-        .overflow(QueueOverflow::RejectPublish)
-}
-
 /// Publishes a reminder, and returns how long it took to arrive.
 async fn remind(client: &Client, delay: Duration) -> Result<Duration, Box<dyn Error>> {
-    // With the delay in its name, a new delay is a new queue.
-    let name = format!("delay.{}ms.reminders", delay.as_millis());
-    let reminders = QueueDeclare::new("reminders")
-        .durable()
-        .queue_type(QueueType::Quorum);
-    let topology = Topology::new()
-        .queue(reminders)
-        .queue(delay_queue(&name, delay, "reminders"));
+    let (topology, later) = Topology::new()
+        .work_queue("reminders")
+        .delay_queue("reminders", delay);
     client.declare(topology).await?;
 
     let began = Instant::now();
     let reminder = Message::new("tea");
-    client.publisher().publish("", &name, reminder).await?;
+    client.publisher().publish("", &later, reminder).await?;
 
     let mut reminders = client.consume(Consume::new("reminders")).await?;
     let reminder = reminders.next().await.ok_or("the subscription has ended")?;

@@ -1,29 +1,28 @@
-//! Lists the messages that a worker has parked, or gives them back to it.
+//! Lists the failed messages of a queue, or puts them back. `AMQP_URL` names the broker.
 //!
-//! `parked QUEUE` lists the messages in `QUEUE.parked`, and leaves them there. `parked QUEUE --replay` moves them to
-//! `QUEUE`. `AMQP_URL` names the broker.
-#![allow(clippy::print_stdout, reason = "printing is what it is for")]
+//! - `parked QUEUE` lists the messages in `QUEUE.parked`, and leaves them there.
+//! - `--replay` moves them to `QUEUE`, and `--replay ID` only those with this message id.
+//! - `--from OTHER` reads another queue, such as `QUEUE.dead`.
 
+use std::io::{Write, stdout};
 use std::process::ExitCode;
+use std::time::SystemTime;
 
+use amqp_client::Client;
+use amqp_client::codec::Value;
 use amqp_client::error::Error;
-use amqp_client::{Client, Connection};
+use amqp_client::proto::Delivery;
+use chrono::DateTime;
 
-/// The broker holds each listed message for this program until it ends.
-const MOST: usize = 1000;
+const USAGE: &str = "usage: AMQP_URL=amqp://HOST parked QUEUE [--from OTHER] [--replay [ID]]";
+
+/// In bytes.
+const LONGEST_BODY: usize = 60;
 
 #[tokio::main]
 async fn main() -> ExitCode {
     amqp_examples::answer_version();
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let result = match (std::env::var("AMQP_URL"), &arguments[..]) {
-        (Ok(url), [queue]) if !queue.starts_with("--") => list(&url, queue).await,
-        (Ok(url), [queue, flag]) if flag == "--replay" => replay(&url, queue).await,
-        _ => Err(Error::other(
-            "usage: AMQP_URL=amqp://HOST parked QUEUE [--replay]",
-        )),
-    };
-    match result {
+    match run().await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("{error:#}");
@@ -32,38 +31,81 @@ async fn main() -> ExitCode {
     }
 }
 
-async fn list(url: &str, queue: &str) -> Result<(), Error> {
-    let connection = Connection::open(url).await?;
-    let channel = connection.open_channel().await?;
-    let (mut held, mut rest) = (Vec::new(), 0);
-    while held.len() < MOST
-        && let Some(got) = channel.get(format!("{queue}.parked")).await?
-    {
-        let (headers, body) = (
-            got.delivery.headers().unwrap_or_default(),
-            got.delivery.body(),
-        );
-        // `{:?}` keeps control characters away from the terminal.
-        println!(
-            "{:?} with the key {:?} failed {} times: {:?}",
-            String::from_utf8_lossy(&body[..body.len().min(60)]),
-            headers.get_str("x-first-routing-key").unwrap_or_default(),
-            headers.get_i64("x-retries").unwrap_or(1),
-            headers.get_str("x-error").unwrap_or_default(),
-        );
-        rest = got.message_count as usize;
-        held.push(got.delivery);
-    }
-    println!("{} parked", held.len() + rest);
-    // RabbitMQ 4.3 counts a closed channel against the delivery limit of a quorum queue, but not a requeue.
-    for delivery in held {
-        delivery.requeue()?;
-    }
-    connection.close().await
+async fn run() -> Result<(), Error> {
+    let url = std::env::var("AMQP_URL").map_err(|_| Error::other(USAGE))?;
+    let arguments = Vec::from_iter(std::env::args().skip(1));
+    let arguments = Vec::from_iter(arguments.iter().map(String::as_str));
+    let (queue, from, action) = match arguments[..] {
+        [queue, "--from", from, ref action @ ..] => (queue, from.to_owned(), action),
+        [queue, ref action @ ..] if !queue.starts_with("--") => {
+            (queue, format!("{queue}.parked"), action)
+        }
+        _ => return Err(Error::other(USAGE)),
+    };
+
+    let client = Client::connect(url).await?;
+    let output = match action {
+        [] => list(&client, &from, queue).await,
+        ["--replay"] => replay(&client, &from, queue, None).await,
+        ["--replay", id] => replay(&client, &from, queue, Some(id)).await,
+        _ => Err(Error::other(USAGE)),
+    };
+    let closed = client.close().await;
+    writeln!(stdout(), "{}", output?).map_err(Error::other)?;
+    closed
 }
 
-async fn replay(url: &str, queue: &str) -> Result<(), Error> {
-    let client = Client::connect(url).await?;
-    println!("{} replayed", client.replay_parked(queue).await?);
-    client.close().await
+/// Prints nothing itself, because a slow reader would keep the messages from others.
+async fn list(client: &Client, from: &str, queue: &str) -> Result<String, Error> {
+    let mut lines = Vec::new();
+    let look = |message: &Delivery| {
+        lines.push(describe(message));
+        false
+    };
+    client.replay(from, queue, look).await?;
+    lines.push(format!("{} in {from}", lines.len()));
+    Ok(lines.join("\n"))
+}
+
+async fn replay(
+    client: &Client,
+    from: &str,
+    queue: &str,
+    id: Option<&str>,
+) -> Result<String, Error> {
+    let is_chosen =
+        |message: &Delivery| id.is_none_or(|id| message.message_id().is_some_and(|own| own == id));
+    match (client.replay(from, queue, is_chosen).await?, id) {
+        (0, Some(id)) => Err(Error::other(format!("{from} has no message {id:?}"))),
+        (replayed, _) => Ok(format!("{replayed} replayed")),
+    }
+}
+
+/// Formats each text with `{:?}`, which keeps control characters away from the terminal.
+fn describe(message: &Delivery) -> String {
+    // The worker tells why it has parked a message, and the broker why it has dead-lettered one.
+    let (time, error) = match message.deaths().first() {
+        Some(death) => (death.time.and_then(seconds), death.reason.clone()),
+        None => {
+            let time = match message.header("x-failed-at") {
+                Some(Value::Timestamp(time)) => Some(time),
+                _ => None,
+            };
+            let error = message.header_str("x-error").unwrap_or_default();
+            (time, error.to_owned())
+        }
+    };
+    let time = time.and_then(|time| DateTime::from_timestamp(time.try_into().ok()?, 0));
+    let body = message.body();
+    format!(
+        "id={:?} time={} key={:?} error={error:?} body={:?}",
+        message.message_id().unwrap_or_default(),
+        time.map_or("unknown".to_owned(), |time| format!("{time:?}")),
+        message.routing_key(),
+        String::from_utf8_lossy(&body[..body.len().min(LONGEST_BODY)]),
+    )
+}
+
+fn seconds(time: SystemTime) -> Option<u64> {
+    Some(time.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs())
 }

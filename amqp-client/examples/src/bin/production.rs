@@ -23,47 +23,18 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 fn topology() -> Topology {
-    let shipments = QueueDeclare::new("shipments")
-        // The queue survives a restart of the broker.
-        .durable()
-        // A confirmed message survives a power cut, and in a cluster the loss of a node.
-        .queue_type(QueueType::Quorum)
-        // A message that kills the process does not come back forever.
-        .delivery_limit(20)
-        // The broker keeps such a message. The default exchange needs no binding.
-        .dead_letter_exchange("")
-        // Each dead letter goes to this queue, whatever its own routing key.
-        .dead_letter_routing_key("shipments.dead")
-        // The broker keeps a dead letter while that queue is missing or down.
-        .dead_letter_strategy(DeadLetterStrategy::AtLeastOnce)
-        // With any other overflow, RabbitMQ ignores that strategy.
-        .overflow(QueueOverflow::RejectPublish);
-
-    let dead_letters = QueueDeclare::new("shipments.dead")
-        // A dead letter is as safe as it was in `shipments`.
-        .durable()
-        .queue_type(QueueType::Quorum)
-        // With the default limit, one look at a dead letter can drop it.
-        .delivery_limit(1_000_000);
-
+    let binding = Binding::queue("shipments").to("warehouse");
     Topology::new()
         .exchange(ExchangeDeclare::new("warehouse", ExchangeKind::Topic).durable())
-        .queue(shipments)
-        .queue(dead_letters)
-        .binding(
-            Binding::queue("shipments")
-                .to("warehouse")
-                .key("shipment.*"),
-        )
+        .work_queue("shipments")
+        .binding(binding.key("shipment.*"))
 }
 
 fn worker(client: &Client) -> Worker {
-    client
-        .worker("shipments")
-        // Together, the delays should outlast an outage of what the handler calls.
-        .retry_delays(&[1, 5, 20].map(Duration::from_secs))
-        // A handler that hangs has failed, and does not hold up a shutdown.
-        .time_limit(Duration::from_secs(10))
+    let delays = [10, 60, 600, 600].map(Duration::from_secs);
+    let delays = delays.map(amqp_examples::shorten_for_tests);
+    let worker = client.worker("shipments").retry_delays(&delays);
+    worker.time_limit(Duration::from_secs(10))
 }
 
 #[derive(Serialize, Deserialize)]
@@ -78,12 +49,20 @@ async fn ship(delivery: Arc<Delivery>) -> Result<(), HandlerError> {
     let shipment: Shipment = delivery.json().map_err(HandlerError::permanent)?;
     amqp_examples::step(&shipment.item);
 
-    // The rest stands in for your work.
-    sleep(Duration::from_millis(20)).await;
+    // An outage is not the fault of this message, so the worker waits for its end.
+    reach_database().await.map_err(HandlerError::unavailable)?;
+
+    // Any other error is retried.
     if shipment.item == "unicorn" {
         return Err("out of stock".into());
     }
     println!("shipped {}", shipment.id);
+    Ok(())
+}
+
+/// Stands in for taking a connection from your pool.
+async fn reach_database() -> std::io::Result<()> {
+    sleep(Duration::from_millis(20)).await;
     Ok(())
 }
 
@@ -178,8 +157,11 @@ fn routes(client: &Client, metrics: PrometheusHandle) -> Router {
 
 /// Responds with 202 only after the broker's confirm.
 async fn accept(State(client): State<Client>, body: Bytes) -> (StatusCode, String) {
-    let shipment = serde_json::from_slice::<Shipment>(&body);
-    let message = match shipment.and_then(|shipment| Message::json(&shipment)) {
+    let encode = |shipment: Shipment| {
+        // The logs name a failed message by its id.
+        Ok(Message::json(&shipment)?.message_id(shipment.id.to_string()))
+    };
+    let message = match serde_json::from_slice(&body).and_then(encode) {
         Ok(message) => message,
         Err(error) => return (StatusCode::BAD_REQUEST, error.to_string()),
     };

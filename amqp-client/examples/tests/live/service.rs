@@ -49,6 +49,7 @@ impl Service {
         let mut process = Command::new(env!("CARGO_BIN_EXE_production"))
             .env("AMQP_URL", url)
             .env("STOP_AT", POISON)
+            .env("SHORT_DELAYS", "1")
             .env_remove("LISTEN")
             .stdout(Stdio::piped())
             .kill_on_drop(true)

@@ -9,10 +9,10 @@ use crate::message::Message;
 use crate::proto;
 
 /// A table with the keys `queue`, `exchange` and `routing-key`.
-const SAVED_ROUTE: &str = "x-saved-route";
+pub(in crate::client) const SAVED_ROUTE: &str = "x-saved-route";
 
 /// Copies a message of `queue`. The copy's delivery count begins at zero.
-pub(super) fn of(message: &proto::Delivery, queue: &ShortStr<'_>) -> Message {
+pub(in crate::client) fn of(message: &proto::Delivery, queue: &ShortStr<'_>) -> Message {
     // The default exchange would also route the copy to the queues in `CC`.
     let copy = Message::from(message).without_header("CC").mandatory();
     if message.exchange().is_empty() && message.routing_key() == *queue {
@@ -29,7 +29,7 @@ pub(super) fn of(message: &proto::Delivery, queue: &ShortStr<'_>) -> Message {
 
 /// Gives a saved copy the route of its original, unless it was forwarded from another queue.
 #[inline]
-pub(super) fn restore_route(message: &mut proto::Delivery, queue: &ShortStr<'_>) {
+pub(in crate::client) fn restore_route(message: &mut proto::Delivery, queue: &ShortStr<'_>) {
     if message.exchange().is_empty()
         && let Some(route) = message.header(SAVED_ROUTE)
         && let Some(route) = route.as_table()

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use amqp_codec::ShortStr;
+use amqp_codec::{MethodId, ShortStr};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::feeds::Feeds;
+use crate::boxed::SyncBoxed;
 use crate::client::broker_errors::{ErrorClass, may_have_caused};
 use crate::client::event::ClientEvent;
 use crate::client::ids::Ids;
@@ -18,6 +19,7 @@ use crate::client::session::pool::Pool;
 use crate::client::session::quarantine::Reading;
 use crate::client::topology::key::Key;
 use crate::client::topology::writer::Writer;
+use crate::declare::{QueueDeclare, QueueInfo};
 use crate::error::Error;
 
 /// Does not keep the client open, because deliveries and background tasks hold it.
@@ -61,6 +63,22 @@ impl ConsumeState {
         }
         let _ = timeout(self.options.call_deadline(), self.topology.healed(&queue)).await;
         self.connections.on_connection(route, attempt).await
+    }
+
+    /// Declares a queue passively.
+    pub(in crate::client) fn inspect<'a>(
+        &'a self,
+        queue: &'a str,
+    ) -> SyncBoxed<'a, Result<QueueInfo, Error>> {
+        Box::pin(async move {
+            let local = QueueDeclare::new(queue).method()?.queue.clone();
+            let reading = &(MethodId::QUEUE_DECLARE, local);
+            let ask = |pool: Arc<Pool>| async move {
+                let passive = QueueDeclare::new(self.topology.name(&reading.1)?).passive();
+                pool.channel().await?.queue_declare(passive).await
+            };
+            self.read_queue(reading, ask).await
+        })
     }
 
     /// Whether this call may be the reason why the broker has closed the connection.

@@ -35,7 +35,7 @@ const PROCESSING: &str = "messaging.process.duration";
 type Read<T> = fn(&Metrics) -> T;
 type MetricDefinition<T> = (&'static str, Unit, &'static str, Read<T>);
 
-const COUNTERS: [MetricDefinition<u64>; 6] = [
+const COUNTERS: [MetricDefinition<u64>; 9] = [
     (
         "amqp_client.redelivered",
         Unit::Count,
@@ -47,6 +47,24 @@ const COUNTERS: [MetricDefinition<u64>; 6] = [
         Unit::Count,
         "Messages that the application had handled before",
         |it| it.duplicates,
+    ),
+    (
+        "amqp_client.retried",
+        Unit::Count,
+        "Failed messages that a worker has set aside for a retry",
+        |metrics| metrics.retried,
+    ),
+    (
+        "amqp_client.parked",
+        Unit::Count,
+        "Failed messages that a worker has parked",
+        |metrics| metrics.parked,
+    ),
+    (
+        "amqp_client.rejected",
+        Unit::Count,
+        "Deliveries that were rejected, so that the broker dead-letters or drops them",
+        |metrics| metrics.rejected,
     ),
     (
         "amqp_client.retries",
@@ -74,7 +92,7 @@ const COUNTERS: [MetricDefinition<u64>; 6] = [
     ),
 ];
 
-const GAUGES: [MetricDefinition<f64>; 4] = [
+const GAUGES: [MetricDefinition<f64>; 5] = [
     (
         "amqp_client.in_flight",
         Unit::Count,
@@ -91,8 +109,13 @@ const GAUGES: [MetricDefinition<f64>; 4] = [
         "amqp_client.in_flight.oldest",
         Unit::Seconds,
         "The age of the oldest publish without an outcome, summed over all clients",
-        // Multiples of 1/1024 are exact in an `f64`, so the gauge's increments leave no rounding error.
-        |it| (it.oldest_in_flight.as_secs_f64() * 1024.0).round() / 1024.0,
+        |metrics| seconds(metrics.oldest_in_flight),
+    ),
+    (
+        "amqp_client.oldest_call",
+        Unit::Seconds,
+        "The age of the oldest running call of a handler, summed over all clients",
+        |metrics| seconds(metrics.oldest_call),
     ),
     (
         "amqp_client.unacked",
@@ -101,6 +124,11 @@ const GAUGES: [MetricDefinition<f64>; 4] = [
         |it| it.unacked as f64,
     ),
 ];
+
+/// Multiples of 1/1024 are exact in an `f64`, so a gauge's increments leave no rounding error.
+fn seconds(age: Duration) -> f64 {
+    (age.as_secs_f64() * 1024.0).round() / 1024.0
+}
 
 /// The ways in which a publish can fail, each with its `error.type` label.
 const FAILURES: [(PublishEnding, &str); 7] = [

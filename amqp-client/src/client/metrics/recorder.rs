@@ -1,10 +1,10 @@
 //! Collects the metrics of a client.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::ages::{Ages, BucketKey};
 #[cfg(feature = "metrics")]
 use super::facade::Facade;
 use super::snapshot::{Failure, Metrics, PublishEnding};
@@ -18,22 +18,11 @@ pub(in crate::client) struct Recorder {
 
 struct State {
     metrics: Metrics,
-    /// The publishes in flight, grouped into buckets by start time. The oldest bucket comes first.
-    start_buckets: VecDeque<StartBucket>,
+    publishes: Ages,
+    calls: Ages,
     recent: RecentLatencies,
     blocked_since: Option<Instant>,
 }
-
-/// Counts the publishes in flight that started within the same tenth of a second.
-struct StartBucket {
-    at: Instant,
-    /// The end of the bucket's interval. Publishes that start at or after this time belong to a later bucket.
-    until: Instant,
-    count: u64,
-}
-
-/// The precision of the age of the oldest publish. It spares an entry for each publish.
-const BUCKET_WIDTH: Duration = Duration::from_millis(100);
 
 /// The confirm latencies of the current and the previous [`PERIOD`].
 struct RecentLatencies {
@@ -61,7 +50,8 @@ impl Recorder {
         Recorder {
             state: Mutex::new(State {
                 metrics: Metrics::default(),
-                start_buckets: VecDeque::new(),
+                publishes: Ages::default(),
+                calls: Ages::default(),
                 recent,
                 blocked_since: None,
             }),
@@ -109,20 +99,7 @@ impl Recorder {
         let mut state = self.state.lock();
         state.metrics.in_flight += 1;
         state.metrics.in_flight_bytes += bytes;
-        let bucket = match state.start_buckets.back_mut() {
-            Some(last) if began < last.until => {
-                last.count += 1;
-                last.at
-            }
-            _ => {
-                state.start_buckets.push_back(StartBucket {
-                    at: began,
-                    until: began + BUCKET_WIDTH,
-                    count: 1,
-                });
-                began
-            }
-        };
+        let bucket = state.publishes.add(began);
         Publishing {
             recorder: self,
             began,
@@ -130,6 +107,27 @@ impl Recorder {
             bytes,
             has_ended: false,
         }
+    }
+
+    /// Counts a call of a handler as running, until the result is dropped.
+    pub(in crate::client) fn call(&self) -> RunningCall<'_> {
+        let began = Instant::now();
+        RunningCall {
+            recorder: self,
+            bucket: self.state.lock().calls.add(began),
+        }
+    }
+
+    pub(in crate::client) fn message_retried(&self) {
+        self.state.lock().metrics.retried += 1;
+    }
+
+    pub(in crate::client) fn message_parked(&self) {
+        self.state.lock().metrics.parked += 1;
+    }
+
+    pub(in crate::client) fn message_rejected(&self) {
+        self.state.lock().metrics.rejected += 1;
     }
 
     pub(in crate::client) fn retry(&self) {
@@ -221,8 +219,9 @@ impl State {
     /// Returns a snapshot of the metrics.
     fn read(&self) -> Metrics {
         let mut metrics = self.metrics.clone();
-        let oldest = self.start_buckets.front();
-        metrics.oldest_in_flight = oldest.map(|began| began.at.elapsed()).unwrap_or_default();
+        let now = Instant::now();
+        metrics.oldest_in_flight = self.publishes.oldest(now);
+        metrics.oldest_call = self.calls.oldest(now);
         let blocked = self.blocked_since.map(|at| at.elapsed());
         metrics.blocked += blocked.unwrap_or_default();
         metrics
@@ -238,21 +237,21 @@ impl State {
 
     /// Stops counting a publish as in flight.
     #[inline]
-    fn remove_in_flight(&mut self, bucket: Instant, bytes: u64) {
+    fn remove_in_flight(&mut self, bucket: BucketKey, bytes: u64) {
         self.metrics.in_flight -= 1;
         self.metrics.in_flight_bytes -= bytes;
-        let index = match self.start_buckets.front() {
-            Some(first) if first.at == bucket => 0,
-            _ => self
-                .start_buckets
-                .partition_point(|began| began.at < bucket),
-        };
-        if let Some(began) = self.start_buckets.get_mut(index) {
-            began.count -= 1;
-            if began.count == 0 {
-                self.start_buckets.remove(index);
-            }
-        }
+        self.publishes.remove(bucket);
+    }
+}
+
+pub(in crate::client) struct RunningCall<'c> {
+    recorder: &'c Recorder,
+    bucket: BucketKey,
+}
+
+impl Drop for RunningCall<'_> {
+    fn drop(&mut self) {
+        self.recorder.state.lock().calls.remove(self.bucket);
     }
 }
 
@@ -260,8 +259,7 @@ impl State {
 pub(in crate::client) struct Publishing<'c> {
     recorder: &'c Recorder,
     began: Instant,
-    /// The start time (`at`) of the [`StartBucket`] that counts this publish.
-    bucket: Instant,
+    bucket: BucketKey,
     bytes: u64,
     has_ended: bool,
 }

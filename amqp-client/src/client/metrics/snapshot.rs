@@ -20,7 +20,7 @@ use std::time::Duration;
 ///
 /// There is no label for the destination, which can have any number of values, or for the server,
 /// which changes with a reconnect. Each counter and gauge is the sum over all clients of the
-/// process, even the age in `amqp_client.in_flight.oldest`.
+/// process, even the ages in `amqp_client.in_flight.oldest` and `amqp_client.oldest_call`.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Metrics {
@@ -47,6 +47,16 @@ pub struct Metrics {
     pub unacked: u64,
     /// The time from passing a delivery to the application until the delivery was settled.
     pub processing: Histogram,
+    /// The age of the oldest running call of the handler of a [`Worker`](crate::client::Worker) or
+    /// a [`Server`](crate::client::Server), accurate to a tenth of a second.
+    pub oldest_call: Duration,
+    /// How often a worker has set a failed message aside for a retry.
+    pub retried: u64,
+    /// The number of messages that workers have parked.
+    pub parked: u64,
+    /// The number of deliveries that the application or a worker has rejected, so that the broker
+    /// dead-letters or drops them.
+    pub rejected: u64,
     /// The number of messages that the application has reported as duplicates with
     /// [`Delivery::ack_duplicate`](crate::client::Delivery::ack_duplicate).
     pub duplicates: u64,

@@ -11,13 +11,13 @@ use tokio::time::{Instant, timeout};
 
 use super::existing::{self, Presence, SILENT_QUEUE_WAIT};
 use super::parked_queue;
+use super::reports::Outcome;
 use super::retry_queues::retry_queue;
 use crate::client::consume::delivery::Delivery;
 use crate::client::consume::state::ConsumeState;
-use crate::client::publish::failure::{FailureReason, PublishFailure, Published};
+use crate::client::publish::failure::{FailureReason, PublishFailure};
 use crate::client::publish::publisher::Publisher;
 use crate::client::topology::description::Role;
-use crate::declare::QueueDeclare;
 use crate::message::Message;
 
 /// How long the parked queue counts as down, and a message waits. The broker does not announce that
@@ -56,13 +56,13 @@ impl Detour {
         client: &ConsumeState,
         publisher: &Publisher,
         message: Message,
-    ) -> Result<Published, PublishFailure> {
+    ) -> Result<Outcome, PublishFailure> {
         let once: Publisher = publisher.clone().attempts(1);
         let failure: PublishFailure = match once
             .publish("", parked_queue::name(&self.queue), message)
             .await
         {
-            Ok(published) => return Ok(published),
+            Ok(_) => return Ok(Outcome::Parked),
             Err(failure) => failure,
         };
         match &failure.reason {
@@ -71,12 +71,14 @@ impl Detour {
                 if self.is_open(client).await =>
             {
                 let message: Message = failure.publication.message.ttl(ASSUMED_OUTAGE);
-                publisher.publish("", name(&self.queue), message).await
+                publisher.publish("", name(&self.queue), message).await?;
+                Ok(Outcome::WaitsForParkedQueue)
             }
             // The deadline has passed.
             FailureReason::Unknown(reason) if reason.closed().is_none() => Err(failure),
             FailureReason::Rejected | FailureReason::Unknown(_) => {
-                publisher.publish_again(*failure.publication).await
+                publisher.publish_again(*failure.publication).await?;
+                Ok(Outcome::Parked)
             }
             FailureReason::Unroutable { .. }
             | FailureReason::NotSent(_)
@@ -93,7 +95,7 @@ impl Detour {
             return is_open;
         }
         let parked: String = parked_queue::name(&self.queue);
-        let answer = existing::check(client, QueueDeclare::new(&parked));
+        let answer = existing::check(client, &parked);
         if timeout(SILENT_QUEUE_WAIT, answer).await.is_ok() {
             return false;
         }

@@ -10,15 +10,28 @@ use crate::error::Chain;
 
 type BoxError = Box<dyn Error + Send + Sync>;
 
+/// In characters.
+const LONGEST_EXCERPT: usize = 1000;
+
 /// An error of a [`Worker`](crate::client::Worker)'s handler that says whether a retry can help.
 ///
-/// `?` converts any error or text into one that is retried. The worker recognises a [permanent](Self::permanent) one
-/// only if this is the handler's error type. So that no other error can wrap and hide it, it does not implement
+/// `?` converts any error or text into one that is retried. The worker recognises one that is
+/// [permanent](Self::permanent), or that tells of an [outage](Self::unavailable), only if this is
+/// the handler's error type. So that no other error can wrap and hide it, it does not implement
 /// [`Error`]. `{:#}` also shows the causes.
 #[derive(Debug)]
 pub struct HandlerError {
     error: BoxError,
-    is_permanent: bool,
+    blame: Blame,
+}
+
+/// What a failure is due to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Blame {
+    /// A retry may help.
+    Unknown,
+    Message,
+    Outage,
 }
 
 impl HandlerError {
@@ -26,13 +39,31 @@ impl HandlerError {
     pub fn permanent(error: impl Into<BoxError>) -> Self {
         HandlerError {
             error: error.into(),
-            is_permanent: true,
+            blame: Blame::Message,
+        }
+    }
+
+    /// Something that the handler needs for every message is unavailable, such as its database.
+    ///
+    /// The call counts as no attempt, and its messages keep their places. The worker begins no new
+    /// call, and repeats one with pauses of up to 5 seconds. It goes on in full when that call has
+    /// any other result, including a panic or its [time limit](crate::client::Worker::time_limit).
+    /// Meanwhile, [health](crate::client::NotReady::Handling) is not ready. The
+    /// [guide](crate::guide::retries#outages) has the details.
+    ///
+    /// **Do not return this for a failure that depends on the message**, because one such message
+    /// would hold up the worker for ever. A [`Server`](crate::client::Server) treats it like any
+    /// other error.
+    pub fn unavailable(error: impl Into<BoxError>) -> Self {
+        HandlerError {
+            error: error.into(),
+            blame: Blame::Outage,
         }
     }
 
     /// Whether the error was made by [`permanent`](Self::permanent).
     pub fn is_permanent(&self) -> bool {
-        self.is_permanent
+        self.blame == Blame::Message
     }
 }
 
@@ -40,7 +71,7 @@ impl<E: Into<BoxError>> From<E> for HandlerError {
     fn from(error: E) -> Self {
         HandlerError {
             error: error.into(),
-            is_permanent: false,
+            blame: Blame::Unknown,
         }
     }
 }
@@ -58,10 +89,10 @@ impl Display for HandlerError {
 #[derive(Clone)]
 pub(in crate::client) struct Failed {
     /// For the metrics.
-    pub(super) kind: Failure,
+    pub(in crate::client) kind: Failure,
     pub(in crate::client) text: String,
     pub(in crate::client) with_causes: String,
-    pub(super) is_permanent: bool,
+    pub(super) blame: Blame,
 }
 
 impl Failed {
@@ -75,7 +106,10 @@ impl Failed {
                 Some(error) => with_causes(&**error),
                 None => format!("{error:#}"),
             },
-            is_permanent: any.downcast_ref().is_some_and(HandlerError::is_permanent),
+            blame: match any.downcast_ref::<HandlerError>() {
+                Some(error) => error.blame,
+                None => Blame::Unknown,
+            },
         }
     }
 
@@ -93,9 +127,14 @@ impl Failed {
             kind,
             with_causes: text.clone(),
             text,
-            is_permanent: false,
+            blame: Blame::Unknown,
         }
     }
+}
+
+/// Returns as much of an error as a header or a report of health can take.
+pub(super) fn excerpt(error: &str) -> String {
+    error.chars().take(LONGEST_EXCERPT).collect()
 }
 
 /// Adds the causes that the error does not show itself. The limit is for an error that is its own cause.

@@ -9,13 +9,11 @@ use amqp_codec::ShortStr;
 
 use super::existing::{self, Presence};
 use crate::client::consume::state::ConsumeState;
+use crate::client::topology::description::safe_queues::KEEPING_DELIVERY_LIMIT;
 use crate::client::topology::description::{QueueFacts, Role, Topology};
 use crate::declare::{QueueDeclare, QueueType};
 use crate::error::Error;
 use crate::proto::Behaviour;
-
-/// Each listing can count against the limit. RabbitMQ 3.10 takes -1 for a limit that is exceeded.
-const DELIVERY_LIMIT: u32 = 1_000_000;
 
 pub(super) struct ParkedQueue {
     pub(super) name: String,
@@ -38,7 +36,7 @@ enum Kind {
     Plain,
 }
 
-pub(super) fn name(queue: &str) -> String {
+pub(in crate::client) fn name(queue: &str) -> String {
     format!("{queue}.parked")
 }
 
@@ -96,8 +94,8 @@ impl ParkedQueue {
         match self.kind {
             Kind::RequestedQuorum | Kind::Quorum => queue
                 .queue_type(QueueType::Quorum)
-                .delivery_limit(DELIVERY_LIMIT),
-            Kind::DefaultWithLimit => queue.delivery_limit(DELIVERY_LIMIT),
+                .delivery_limit(KEEPING_DELIVERY_LIMIT),
+            Kind::DefaultWithLimit => queue.delivery_limit(KEEPING_DELIVERY_LIMIT),
             Kind::Plain => queue,
         }
     }

@@ -58,7 +58,7 @@ async fn each_kind_of_failure_halves_the_batch_and_counts_only_alone() {
             assert_eq!(database.rows.all(), all_but(&[5], 8));
             assert_eq!(stage.ready("work.parked"), [5]);
             assert_eq!(log.count("a batch was not handled"), 1);
-            assert_eq!(log.count("a message was not handled"), 1 + retries);
+            assert_eq!(log.count("a message has failed"), 1 + retries);
 
             let deliveries = if kind == Stream { 8 } else { 8 + retries };
             let metrics = stage.client.metrics();

@@ -8,5 +8,5 @@ mod delivery_limit;
 mod failures;
 mod generated;
 mod on_each_queue;
-mod simulated;
+pub(crate) mod simulated;
 mod stopping;

@@ -10,22 +10,22 @@ use amqp_client::prelude::*;
 use crate::consuming::queue::number;
 use crate::support::*;
 
-pub(super) const KINDS: [QueueType; 3] = [QueueType::Classic, QueueType::Quorum, QueueType::Stream];
-pub(super) const SECOND: Duration = Duration::from_secs(1);
+pub(crate) const KINDS: [QueueType; 3] = [QueueType::Classic, QueueType::Quorum, QueueType::Stream];
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
-pub(super) struct Simulated {
-    pub(super) broker: Arc<Broker>,
-    pub(super) client: Client,
-    pub(super) kind: QueueType,
+pub(crate) struct Simulated {
+    pub(crate) broker: Arc<Broker>,
+    pub(crate) client: Client,
+    pub(crate) kind: QueueType,
 }
 
 impl Simulated {
-    pub(super) async fn new(kind: QueueType) -> Self {
+    pub(crate) async fn new(kind: QueueType) -> Self {
         Simulated::with(Version::V4_3, kind, |queue| queue, |options| options).await
     }
 
     /// Unless the queue is a stream, it dead-letters to `work.dead`.
-    pub(super) async fn with(
+    pub(crate) async fn with(
         version: Version,
         kind: QueueType,
         arguments: impl FnOnce(QueueDeclare) -> QueueDeclare,
@@ -52,18 +52,18 @@ impl Simulated {
         }
     }
 
-    pub(super) fn worker(&self) -> Worker {
+    pub(crate) fn worker(&self) -> Worker {
         worker_from_first(&self.client, "work", self.kind)
     }
 
-    pub(super) fn fill(&self, numbers: Range<u32>) {
+    pub(crate) fn fill(&self, numbers: Range<u32>) {
         for number in numbers {
             assert!(self.broker.queue("work").put(number.to_string()));
         }
     }
 
     /// The numbers of the messages that are ready in a queue.
-    pub(super) fn ready(&self, queue: &str) -> Vec<u32> {
+    pub(crate) fn ready(&self, queue: &str) -> Vec<u32> {
         let messages = self.broker.queue(queue).messages();
         messages
             .iter()
@@ -73,7 +73,7 @@ impl Simulated {
 }
 
 /// A worker that also gets the earlier messages of a stream.
-pub(super) fn worker_from_first(client: &Client, queue: &str, kind: QueueType) -> Worker {
+pub(crate) fn worker_from_first(client: &Client, queue: &str, kind: QueueType) -> Worker {
     client.worker(queue).consume_options(|consume| match kind {
         QueueType::Stream => consume.stream_offset(StreamOffset::First),
         _ => consume,

@@ -47,9 +47,10 @@ const NUMBERS: [&str; 6] = [
 ];
 
 /// The other headers that it reads, except `x-death`.
-const OTHERS: [&str; 12] = [
+const OTHERS: [&str; 13] = [
     "x-saved-route",
     "x-error",
+    "x-failed-at",
     "x-first-exchange",
     "x-first-routing-key",
     "x-first-cc",

@@ -46,11 +46,15 @@ impl Entry {
     }
 }
 
+impl AsRef<Delivery> for Entry {
+    fn as_ref(&self) -> &Delivery {
+        &self.delivery
+    }
+}
+
 impl Receipt {
-    /// Returns `None` if the entry was dropped. Await this inside the span of the message, which a
-    /// failure marks.
-    pub(super) async fn result(self, delivery: &Delivery) -> Option<Result<(), Failed>> {
-        let result = self.0.await.ok()?;
-        Some(result.inspect_err(|failed| delivery.record_failure(failed.kind)))
+    /// Returns `None` if the entry was dropped.
+    pub(super) async fn result(self) -> Option<Result<(), Failed>> {
+        self.0.await.ok()
     }
 }

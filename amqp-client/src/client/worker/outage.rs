@@ -1,0 +1,227 @@
+//! Holds a worker's calls back while its handler says that something it needs is unavailable.
+//!
+//! ```text
+//!            a call returns `unavailable`
+//!  none ----------------------------------> ongoing --+ the probe returns `unavailable`,
+//!    ^                                        |  ^    | and is repeated after a pause
+//!    +----------------------------------------+  +----+
+//!     the probe has another result, or no message is left for it
+//! ```
+//!
+//! Each call waits in its own task, so no message changes its place. The call that has waited
+//! longest is the *probe*.
+//!
+//! The broker can take the waiting messages back, as at its consumer timeout. Their calls then
+//! leave, and the subscription gets a new consumer only when all have left. A queue that counts
+//! each such return would drop the messages in the end. So a call whose message has a count stays,
+//! which keeps the worker without a consumer until the outage is over.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::failure::{Blame, Failed, excerpt};
+use super::obstacles::{Obstacle, Obstacles};
+use super::stop::StopSignal;
+use crate::client::backoff::Backoff;
+use crate::client::consume::delivery::Delivery;
+use crate::mutex::Mutex;
+
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+
+/// How long an outage outlives its last message. Only a call can show its end, and nothing tells
+/// whether a message that has gone back will come again. A service that is not ready may get none.
+const WAIT_FOR_MESSAGE: Duration = Duration::from_secs(10);
+
+pub(super) struct Outage {
+    queue: String,
+    obstacles: Arc<Obstacles>,
+    stop: Arc<StopSignal>,
+    ongoing: Mutex<Option<Ongoing>>,
+    has_begun: Notify,
+    /// Is held by the probe. The other calls wait for it in their order.
+    turn: tokio::sync::Mutex<()>,
+}
+
+struct Ongoing {
+    since: Instant,
+    backoff: Backoff,
+    next: NextProbe,
+    obstacle: Obstacle,
+}
+
+#[derive(Clone)]
+struct NextProbe {
+    due: Instant,
+    last_failure: Failed,
+}
+
+/// What has become of a call.
+pub(super) enum Called {
+    AtOnce(Result<(), Failed>),
+    AfterOutage(Result<(), Failed>),
+    /// The messages are settled, or the broker has taken them back.
+    Gone,
+    /// The worker has stopped during an outage with this error.
+    Stopped(Failed),
+}
+
+impl Outage {
+    pub(super) fn new(queue: String, obstacles: Arc<Obstacles>, stop: Arc<StopSignal>) -> Self {
+        Outage {
+            queue,
+            obstacles,
+            stop,
+            ongoing: Mutex::new(None),
+            has_begun: Notify::new(),
+            turn: tokio::sync::Mutex::new(()),
+        }
+    }
+
+    /// Makes the call for some messages, as often as it takes to get a result that is theirs.
+    pub(super) async fn call<F: Future<Output = Result<(), Failed>>>(
+        &self,
+        messages: &[impl AsRef<Delivery>],
+        call: impl Fn() -> F,
+    ) -> Called {
+        if self.ongoing.lock().is_none()
+            && let Some(result) = self.unless_unavailable(call().await)
+        {
+            return Called::AtOnce(result);
+        }
+        // The box keeps the task of each message small.
+        Box::pin(self.wait_out(messages, call)).await
+    }
+
+    async fn wait_out<F: Future<Output = Result<(), Failed>>>(
+        &self,
+        messages: &[impl AsRef<Delivery>],
+        call: impl Fn() -> F,
+    ) -> Called {
+        let any =
+            |holds: fn(&Delivery) -> bool| messages.iter().any(|message| holds(message.as_ref()));
+        let _pause = (messages.first()).and_then(|message| message.as_ref().pause_subscription());
+        loop {
+            let turn = self.turn.lock().await;
+            let can_probe = || any(Delivery::is_outstanding) || any(Delivery::must_not_come_again);
+            while let Some(NextProbe { due, last_failure }) = self.next_probe() {
+                if can_probe() {
+                    let _ = timeout_at(due, self.stop.stopped()).await;
+                }
+                if self.stop.has_come().await {
+                    return Called::Stopped(last_failure);
+                }
+                if !can_probe() {
+                    return Called::Gone;
+                }
+                match call().await {
+                    Err(failed) if failed.blame == Blame::Outage => self.prolong(failed),
+                    result => {
+                        self.end("the handler is available again, so the worker goes on");
+                        return Called::AfterOutage(result);
+                    }
+                }
+            }
+            drop(turn);
+
+            if !any(Delivery::is_outstanding) {
+                return Called::Gone;
+            }
+            if let Some(result) = self.unless_unavailable(call().await) {
+                return Called::AfterOutage(result);
+            }
+        }
+    }
+
+    fn next_probe(&self) -> Option<NextProbe> {
+        (self.ongoing.lock().as_ref()).map(|ongoing| ongoing.next.clone())
+    }
+
+    /// Takes the result of a call that is no probe. It may have begun before the outage, so its
+    /// success ends none.
+    fn unless_unavailable(&self, result: Result<(), Failed>) -> Option<Result<(), Failed>> {
+        match result {
+            Err(failed) if failed.blame == Blame::Outage => {
+                self.begin(failed);
+                None
+            }
+            result => Some(result),
+        }
+    }
+
+    fn begin(&self, failed: Failed) {
+        let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
+        let new = Ongoing {
+            since: Instant::now(),
+            obstacle: self.report(&failed),
+            next: NextProbe {
+                due: Instant::now() + backoff.next(),
+                last_failure: failed.clone(),
+            },
+            backoff,
+        };
+        let mut ongoing = self.ongoing.lock();
+        if ongoing.is_some() {
+            return;
+        }
+        *ongoing = Some(new);
+        drop(ongoing);
+
+        self.has_begun.notify_one();
+        tracing::warn!(
+            queue = ?self.queue,
+            error = ?failed.with_causes,
+            "the handler is unavailable, so the worker waits, and repeats one call"
+        );
+    }
+
+    fn prolong(&self, failed: Failed) {
+        let obstacle = self.report(&failed);
+        if let Some(ongoing) = &mut *self.ongoing.lock() {
+            ongoing.obstacle = obstacle;
+            ongoing.next = NextProbe {
+                due: Instant::now() + ongoing.backoff.next(),
+                last_failure: failed,
+            };
+        }
+    }
+
+    fn report(&self, failed: &Failed) -> Obstacle {
+        let error = excerpt(&failed.with_causes);
+        let why = format!("the handler of {:?} is unavailable ({error})", self.queue);
+        self.obstacles.report(why)
+    }
+
+    fn end(&self, how: &str) {
+        let ended = self.ongoing.lock().take();
+        if let Some(Ongoing { since, .. }) = ended {
+            tracing::info!(queue = ?self.queue, outage = ?since.elapsed(), "{how}");
+        }
+    }
+
+    /// Ends each outage that has no message left for a probe.
+    pub(super) async fn end_when_idle(&self) -> Infallible {
+        let due = || self.next_probe().map(|next| next.due);
+        loop {
+            self.has_begun.notified().await;
+            while let before @ Some(_) = due() {
+                sleep(WAIT_FOR_MESSAGE).await;
+                if let Ok(_turn) = self.turn.try_lock()
+                    && due() == before
+                {
+                    self.end("no message waits for the unavailable handler any more");
+                }
+            }
+        }
+    }
+}
+
+impl Drop for Outage {
+    fn drop(&mut self) {
+        self.end("the worker has stopped while its handler was unavailable");
+    }
+}

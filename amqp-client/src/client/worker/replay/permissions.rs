@@ -1,0 +1,47 @@
+//! Finds out how the user may publish the copies of a replay.
+
+use std::sync::Arc;
+
+use crate::client::broker_errors::ErrorClass;
+use crate::client::session::pool::Pool;
+use crate::client::worker::way_back;
+use crate::error::Error;
+use crate::message::Message;
+
+/// RabbitMQ checks the right when a message arrives, and routes it only at the commit.
+pub(super) async fn check_write_right(pool: &Arc<Pool>, exchange: &str) -> Result<(), Error> {
+    if pool.connection.broker().rolls_back {
+        let mut channel = pool.channel().await?.tx_select().await?;
+        channel.publish(exchange, "", Message::new("")).await?;
+        channel.rollback().await?;
+    }
+    Ok(())
+}
+
+/// Returns the exchange through which a message can keep its routing keys, if the user may use it.
+pub(super) async fn find_entrance(pool: &Arc<Pool>, queue: &str) -> Result<Option<String>, Error> {
+    if !pool.connection.broker().keeps_dead_letters {
+        return Ok(None);
+    }
+    let exchange = way_back::exchange(queue);
+    let declare = async {
+        let channel = pool.channel().await?;
+        channel
+            .exchange_declare(way_back::fanout(&exchange))
+            .await?;
+        channel.bind(way_back::binding(queue)).await
+    };
+    // If the broker refuses that, an operator may have made the exchange.
+    is_accepted(declare.await)?;
+
+    let may_publish = is_accepted(check_write_right(pool, &exchange).await)?;
+    Ok(may_publish.then_some(exchange))
+}
+
+/// Fails if the answer is unknown.
+fn is_accepted(result: Result<(), Error>) -> Result<bool, Error> {
+    match result {
+        Err(error) if ErrorClass::of(&error).is_temporary() => Err(error),
+        result => Ok(result.is_ok()),
+    }
+}

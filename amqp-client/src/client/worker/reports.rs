@@ -1,0 +1,88 @@
+//! Tells the log, the metrics and the events what has become of each failed message.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use amqp_codec::ShortStr;
+use tracing::field::debug;
+
+use crate::client::consume::delivery::{Delivery, Verdict};
+use crate::client::consume::state::ConsumeState;
+use crate::client::event::ClientEvent;
+
+pub(super) struct Reports {
+    client: Arc<ConsumeState>,
+    queue: ShortStr<'static>,
+}
+
+/// Where a failed message is now.
+#[derive(Clone, Copy)]
+pub(super) enum Outcome {
+    /// In a retry queue or in the worker, for this delay.
+    Retried(Duration),
+    Parked,
+    /// In the detour, because the parked queue is down.
+    WaitsForParkedQueue,
+    /// The worker has made no copy, so the verdict of the delivery tells.
+    NotMoved,
+}
+
+/// The number of the attempt that follows on `retried` retries.
+pub(super) fn attempt_number(retried: i64) -> u32 {
+    retried.saturating_add(1).try_into().unwrap_or(u32::MAX)
+}
+
+impl Reports {
+    pub(super) fn new(client: Arc<ConsumeState>, queue: ShortStr<'static>) -> Self {
+        Reports { client, queue }
+    }
+
+    pub(super) fn failed(&self, delivery: &Delivery, retried: i64, error: &str, outcome: Outcome) {
+        let attempt = attempt_number(retried);
+        let mut delay = None;
+        let whereabouts = match outcome {
+            Outcome::Parked => return self.parked(delivery, attempt, error),
+            Outcome::Retried(after) => {
+                self.client.recorder.message_retried();
+                delay = Some(debug(after));
+                "will be retried"
+            }
+            Outcome::WaitsForParkedQueue => "waits until it can be parked",
+            Outcome::NotMoved => match delivery.verdict() {
+                Some(Verdict::Reject) => "is rejected",
+                Some(Verdict::Ack) => "is acked by its handler",
+                None if delivery.is_from_stream() => "is left in its stream",
+                Some(Verdict::Requeue | Verdict::RequeueAsFailed) | None => "is back in its queue",
+            },
+        };
+        tracing::warn!(
+            queue = ?self.queue,
+            message_id = delivery.message_id().map(debug),
+            attempt,
+            delay,
+            ?error,
+            "a message has failed, and {whereabouts}"
+        );
+    }
+
+    fn parked(&self, delivery: &Delivery, attempt: u32, error: &str) {
+        self.client.recorder.message_parked();
+        self.client.options.report(ClientEvent::MessageParked {
+            queue: self.queue.clone(),
+            message_id: delivery.message_id().map(ShortStr::into_owned),
+            attempt,
+            error: error.to_owned(),
+        });
+    }
+
+    /// This is no warning, because the handler has reported no failure.
+    #[cold]
+    pub(super) fn rejected_by_handler(&self, delivery: &Delivery) {
+        tracing::info!(
+            queue = ?self.queue,
+            message_id = delivery.message_id().map(debug),
+            attempt = delivery.attempt(),
+            "a message is rejected by its handler"
+        );
+    }
+}

@@ -1,0 +1,6 @@
+//! What the operator of a service sees of its failures, and how they are repaired.
+
+mod outages;
+mod replays;
+mod reports;
+mod safe_queues;

@@ -1,0 +1,137 @@
+//! `Client::replay` from a queue of dead letters.
+
+use std::future::ready;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use amqp_client::QueueType::{Classic, Quorum};
+use amqp_client::prelude::*;
+use amqp_test_support::wait;
+
+use crate::consuming::queue::{Queue, Running, Seen, Stage, number};
+
+on_each_stage!(
+    a_dead_letter_comes_back_with_its_route_and_without_its_counts,
+    looks_drop_no_message_and_keep_the_order,
+);
+
+async fn until_length(client: &Client, queue: &str, length: u64) {
+    let has_length = async || client.queue_length(queue).await.unwrap() == length;
+    wait::until(&format!("{length} in {queue}"), has_length).await;
+}
+
+async fn a_dead_letter_comes_back_with_its_route_and_without_its_counts(stage: Stage) {
+    let bystander = Queue::new(stage, Classic).await;
+    let shop = format!("{}-shop", bystander.name);
+    let dead = format!("{shop}.dead");
+    let client = bystander.client().await;
+    let topology = Topology::new()
+        .exchange(ExchangeDeclare::new(&shop, ExchangeKind::Topic))
+        .work_queue(&shop)
+        .binding(Binding::queue(&shop).to(&shop).key("order.*"))
+        .binding(Binding::queue(&bystander.name).to(&shop).key("#"));
+    client.declare(topology).await.unwrap();
+    let began = SystemTime::now() - Duration::from_secs(1);
+    let order = Message::new("0").cc([&bystander.name]);
+    bystander.publish(&shop, "order.new", order).await;
+
+    client.get(&shop).await.unwrap().unwrap().reject();
+    until_length(&client, &dead, 1).await;
+    let mut deaths = Vec::new();
+    let look = |message: &amqp_client::proto::Delivery| {
+        assert_eq!(message.routing_key(), "order.new");
+        deaths = message.deaths();
+        true
+    };
+    assert_eq!(client.replay(&dead, &shop, look).await.unwrap(), 1);
+    assert_eq!(deaths[0].exchange, shop.as_str());
+    assert_eq!(deaths[0].routing_keys, ["order.new", &bystander.name]);
+    assert!((began..SystemTime::now()).contains(&deaths[0].time.unwrap()));
+
+    // The message fails once, and dies as a retry.
+    let calls = Seen::default();
+    let noted = calls.clone();
+    let worker = client.worker(&shop).retries(1, Duration::from_millis(10));
+    let running = Running::start(worker, move |order: Arc<Delivery>| {
+        let route = format!("{}/{}", order.exchange(), order.routing_key());
+        let count = order
+            .header("x-delivery-count")
+            .and_then(|count| count.as_i64());
+        noted.push((route, order.attempt(), count.unwrap_or(0)));
+        if order.attempt() == 2 {
+            order.reject();
+        }
+        ready(Err("no stock"))
+    });
+    let running = running.await;
+    until_length(&client, &dead, 1).await;
+    assert_eq!(client.replay(&dead, &shop, |_| true).await.unwrap(), 1);
+
+    let expected = [1, 2, 1, 2].map(|attempt| (format!("{shop}/order.new"), attempt, 0));
+    assert_eq!(calls.at_least(4).await, expected);
+    running.stop().await;
+    assert_eq!(bystander.rest().await, [0]);
+}
+
+/// The client does not know the limit, and each look may count.
+async fn looks_drop_no_message_and_keep_the_order(stage: Stage) {
+    for kind in [Classic, Quorum] {
+        let target = Queue::new(stage, kind).await;
+        let limited = |queue: QueueDeclare| match kind {
+            Quorum => queue.delivery_limit(2),
+            _ => queue,
+        };
+        let dead = Queue::with(stage, kind, limited).await;
+        dead.fill(0..10).await;
+        let client = dead.client().await;
+
+        let mut left = Vec::from_iter(0..10);
+        for chosen in [99, 99, 99, 4, 99, 99, 0, 99] {
+            let mut seen = Vec::new();
+            let choose = |message: &amqp_client::proto::Delivery| {
+                seen.push(number(message.body()));
+                number(message.body()) == chosen
+            };
+            let replayed = client.replay(&dead.name, &target.name, choose).await;
+            assert_eq!(replayed.unwrap(), u64::from(chosen < 10), "{kind:?}");
+            assert_eq!(seen, left, "{kind:?}");
+            left.retain(|&number| number != chosen);
+            until_length(&client, &dead.name, left.len() as u64).await;
+        }
+        assert_eq!(target.rest().await, [4, 0], "{kind:?}");
+        assert_eq!(dead.rest().await, left, "{kind:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_replay_that_fails_leaves_its_messages() {
+    let stage = Stage::in_memory(amqp_tests::Version::V4_3).await;
+    let dead = Queue::new(stage, Quorum).await;
+    let target = Queue::new(stage, Quorum).await;
+    let stream = Queue::new(stage, QueueType::Stream).await;
+    dead.fill(0..5).await;
+    let client = dead.client().await;
+
+    for (from, to) in [
+        (&*dead.name, "missing"),
+        ("missing", &target.name),
+        (&dead.name, &stream.name),
+        (&stream.name, &target.name),
+    ] {
+        let replayed = client.replay(from, to, |_| true).await;
+        assert!(replayed.is_err(), "from {from} to {to}");
+    }
+    let panicking = client.replay(&dead.name, &target.name, |message| {
+        match number(message.body()) {
+            1 => std::panic::resume_unwind(Box::new("a bug")),
+            _ => true,
+        }
+    });
+    let error = panicking.await.unwrap_err().to_string();
+    assert_eq!(error, "the filter of the replay has panicked");
+
+    assert!(client.queue_length("missing").await.is_err());
+    assert_eq!(client.metrics().reconnects, 0);
+    assert_eq!(target.rest().await, [0]);
+    assert_eq!(dead.rest().await, [1, 2, 3, 4]);
+}
