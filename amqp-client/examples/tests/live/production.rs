@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use amqp_client::{Client, Connection, Message, Publisher};
+use amqp_client::QueueType::Quorum;
+use amqp_client::prelude::*;
+use amqp_client::{Connection, Publisher};
 use amqp_test_support::live;
 use amqp_test_support::wait::{soon, until};
 use amqp_tests::{Broker, Version};
@@ -18,17 +20,43 @@ const DELIVERIES: u32 = 21;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn v3_10() {
-    loses_no_message(Version::V3_10).await;
+    loses_no_message(start_node(Version::V3_10).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn v4_3() {
-    loses_no_message(Version::V4_3).await;
+    let node = start_node(Version::V4_3).await;
+    declare_queues_of_0_1_9(&node).await;
+    loses_no_message(node).await;
 }
 
-async fn loses_no_message(version: Version) {
+/// Leaves the node as the example of the release 0.1.9 does.
+async fn declare_queues_of_0_1_9(node: &Broker) {
+    let quorum = |name: &str| QueueDeclare::new(name).durable().queue_type(Quorum);
+    let dead_lettering = |name: &str, target: &str| {
+        quorum(name)
+            .dead_letter_exchange("")
+            .dead_letter_routing_key(target)
+            .dead_letter_strategy(DeadLetterStrategy::AtLeastOnce)
+            .overflow(QueueOverflow::RejectPublish)
+    };
+    let mut topology = Topology::new()
+        .queue(dead_lettering("shipments", DEAD).delivery_limit(20))
+        .queue(quorum(DEAD).delivery_limit(1_000_000))
+        .queue(quorum(PARKED).delivery_limit(1_000_000));
+    for number in 1..=3 {
+        let name = format!("shipments.retry.{number}");
+        topology = topology.queue(dead_lettering(&name, "shipments"));
+    }
+
+    let client = Client::connect(node.uri()).await.unwrap();
+    client.declare(topology).await.unwrap();
+    client.close().await.unwrap();
+}
+
+async fn loses_no_message(node: Broker) {
     let trial = Trial {
-        node: start_node(version).await,
+        node,
         record: Arc::default(),
     };
 

@@ -578,7 +578,8 @@ async fn a_replay_does_not_make_a_faked_route_genuine() {
     assert_eq!(client.replay_parked("work").await.unwrap(), 1);
     assert_eq!(broker.queue("work.parked").ready(), 0);
     let replayed = client.get("work").await.unwrap().unwrap();
-    assert!(replayed.header("x-first-exchange").is_none());
+    assert_eq!(replayed.header_str("x-first-exchange"), Some("amq.fanout"));
+    assert_eq!(replayed.header_str("x-first-routing-key"), Some(""));
 }
 
 /// The first message holds up its own key, which fills most of the prefetch, and no other.

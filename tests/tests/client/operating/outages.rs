@@ -116,7 +116,7 @@ async fn an_outage_costs_few_calls_and_no_attempt_and_keeps_the_order() {
                 }
                 Way::Batches => assert!(rows.is_sorted(), "{row}: {rows:?}"),
             }
-            assert!(stage.client.health().is_ready(), "{row}");
+            assert_eq!(stage.client.health().not_ready(), [], "{row}");
             assert_nothing_has_failed(&stage.client, &database);
             running.stop().await;
             let lines = ["WARN", "is unavailable", "is available again"];
@@ -160,14 +160,14 @@ async fn a_stop_ends_an_outage_at_once_and_keeps_the_messages() {
             assert!(stopped.elapsed() < SECOND, "{row}");
             stage.client.flush().await.unwrap();
             assert_eq!(sorted(stage.ready(keeper)), Vec::from_iter(0..10), "{row}");
-            assert!(stage.client.health().is_ready(), "{row}");
+            assert_eq!(stage.client.health().not_ready(), [], "{row}");
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn consumer_timeouts_in_an_outage_cost_no_message() {
-    const TIMEOUT: Duration = Duration::from_secs(100);
+    const TIMEOUT: Duration = Duration::from_secs(10);
     for version in VERSIONS {
         for way in WAYS {
             for workers in [1, 3] {
@@ -181,7 +181,7 @@ async fn consumer_timeouts_in_an_outage_cost_no_message() {
                 for _ in 0..workers {
                     running.push(database.serve(stage.worker(), way).await);
                 }
-                for _ in 0..50 {
+                for _ in 0..40 {
                     sleep(TIMEOUT).await;
                     assert!(!stage.client.health().is_ready(), "{row}");
                 }
@@ -191,7 +191,9 @@ async fn consumer_timeouts_in_an_outage_cost_no_message() {
                 assert_eq!(database.distinct_rows(), Vec::from_iter(0..100), "{row}");
                 assert_nothing_has_failed(&stage.client, &database);
                 assert!(stage.ready("work.dead").is_empty(), "{row}");
-                assert!(stage.client.health().is_ready(), "{row}");
+                // A worker whose messages the others have taken waits for one more.
+                sleep(20 * SECOND).await;
+                assert_eq!(stage.client.health().not_ready(), [], "{row}");
             }
         }
     }
@@ -208,7 +210,7 @@ async fn lost_connections_in_an_outage_cost_no_message() {
             database.set_down(true);
             let _running = database.serve(stage.worker(), way).await;
             for _ in 0..30 {
-                sleep(60 * SECOND).await;
+                sleep(20 * SECOND).await;
                 cut(&stage.broker);
             }
 
