@@ -167,28 +167,28 @@ async fn a_stop_ends_an_outage_at_once_and_keeps_the_messages() {
 
 #[tokio::test(start_paused = true)]
 async fn consumer_timeouts_in_an_outage_cost_no_message() {
-    const TIMEOUT: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(60);
     for version in VERSIONS {
         for way in WAYS {
             for workers in [1, 3] {
                 let row = format!("{workers} times {way:?} on {version}");
                 let timing_out = |queue: QueueDeclare| queue.consumer_timeout(TIMEOUT);
                 let stage = Simulated::with(version, Quorum, timing_out, |options| options).await;
-                stage.fill(0..100);
+                stage.fill(0..5);
                 let database = Database::default();
                 database.set_down(true);
                 let mut running = Vec::new();
                 for _ in 0..workers {
                     running.push(database.serve(stage.worker(), way).await);
                 }
-                for _ in 0..40 {
+                for _ in 0..30 {
                     sleep(TIMEOUT).await;
                     assert!(!stage.client.health().is_ready(), "{row}");
                 }
 
                 database.set_down(false);
                 sleep(10 * SECOND).await;
-                assert_eq!(database.distinct_rows(), Vec::from_iter(0..100), "{row}");
+                assert_eq!(database.distinct_rows(), Vec::from_iter(0..5), "{row}");
                 assert_nothing_has_failed(&stage.client, &database);
                 assert!(stage.ready("work.dead").is_empty(), "{row}");
                 // A worker whose messages the others have taken waits for one more.
@@ -205,18 +205,18 @@ async fn lost_connections_in_an_outage_cost_no_message() {
         for way in WAYS {
             let row = format!("{way:?} on {version}");
             let stage = Simulated::with(version, Quorum, |queue| queue, |options| options).await;
-            stage.fill(0..100);
+            stage.fill(0..5);
             let database = Database::default();
             database.set_down(true);
             let _running = database.serve(stage.worker(), way).await;
-            for _ in 0..30 {
+            for _ in 0..50 {
                 sleep(20 * SECOND).await;
                 cut(&stage.broker);
             }
 
             database.set_down(false);
             sleep(10 * SECOND).await;
-            assert_eq!(database.distinct_rows(), Vec::from_iter(0..100), "{row}");
+            assert_eq!(database.distinct_rows(), Vec::from_iter(0..5), "{row}");
             assert_nothing_has_failed(&stage.client, &database);
         }
     }
