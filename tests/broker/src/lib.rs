@@ -20,6 +20,7 @@ pub use broker::effective_policy;
 #[cfg(feature = "broker")]
 pub use broker::{
     Broker, Builder, Client, DefinitionsError, DeprecatedFeature, Export, ExportedBinding,
-    ExportedExchange, ExportedPolicy, ExportedQueue, Fault, NotArrived, NotEmpty, Often, OnConnect,
-    OnDeliver, OnPublish, Permissions, PolicyMatches, Queue, Refusal, UnknownVersion, Version,
+    ExportedExchange, ExportedPermission, ExportedPolicy, ExportedQueue, Fault, NotArrived,
+    NotEmpty, Often, OnConnect, OnDeliver, OnPublish, Permissions, PolicyMatches, Queue, Refusal,
+    UnknownVersion, Version,
 };

@@ -32,8 +32,8 @@ pub use access::Permissions;
 pub use builder::Builder;
 pub use client::Client;
 pub use definitions::{
-    DefinitionsError, Export, ExportedBinding, ExportedExchange, ExportedPolicy, ExportedQueue,
-    PolicyMatches,
+    DefinitionsError, Export, ExportedBinding, ExportedExchange, ExportedPermission,
+    ExportedPolicy, ExportedQueue, PolicyMatches,
 };
 pub use faults::{Fault, Often, OnConnect, OnDeliver, OnPublish};
 pub use host::{DeprecatedFeature, UnknownVersion, Version, effective_policy};

@@ -8,7 +8,7 @@ use super::super::access::Permissions;
 use super::super::hashes::{Hashing, Password};
 use super::super::pattern::PatternError;
 use super::file::Reader;
-use super::warn;
+use super::{ExportedPermission, warn};
 use crate::json::{FromJson as _, Object, printable};
 
 impl Reader<'_> {
@@ -71,7 +71,11 @@ impl Reader<'_> {
             })
         };
         let patterns = [pattern("configure")?, pattern("write")?, pattern("read")?];
-        if self.definitions.skips_permissions || self.too_large.is_some() {
+        if self.definitions.skips_permissions {
+            self.export_permission(user, host, None, patterns.to_vec());
+            return Ok(());
+        }
+        if self.too_large.is_some() {
             return Ok(());
         }
 
@@ -95,6 +99,22 @@ impl Reader<'_> {
         Ok(())
     }
 
+    fn export_permission(
+        &mut self,
+        user: &str,
+        host: &str,
+        exchange: Option<String>,
+        patterns: Vec<String>,
+    ) {
+        let permission = ExportedPermission {
+            virtual_host: host.to_owned(),
+            user: user.to_owned(),
+            exchange,
+            patterns,
+        };
+        self.definitions.exported_permissions.push(permission);
+    }
+
     fn compile_permissions(
         &mut self,
         [configure, write, read]: &[String; 3],
@@ -109,6 +129,13 @@ impl Reader<'_> {
 
     pub(super) fn topic_permission(&mut self, mut item: Object) -> Result<(), String> {
         let (user, exchange): (String, String) = (item.need("user")?, item.need("exchange")?);
+        if self.definitions.skips_permissions {
+            let host = self.host_of(&mut item)?;
+            let patterns = [item.get("write")?, item.get("read")?];
+            let patterns = patterns.into_iter().flatten().collect();
+            self.export_permission(&user, &host, Some(exchange), patterns);
+            return Ok(());
+        }
         let label = format!(
             "topic permissions of {user:?} for {exchange:?} in {:?}",
             self.host_of(&mut item)?

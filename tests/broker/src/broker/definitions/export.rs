@@ -7,10 +7,11 @@ use amqp_codec::{ShortStr, Table, exchange, queue};
 use super::super::access::Users;
 use super::super::host::Policies;
 use super::super::pattern::{Matcher, Pattern, Verdict};
+use super::exported_permission::ExportedPermission;
 use super::exported_policy::ExportedPolicy;
 use super::{Definitions, DefinitionsError, Item, MatchingWork, Step, read};
 
-/// The topology and the policies of a definitions file. It has nothing about users.
+/// The topology, the policies and the permissions of a definitions file. It has no password or hash.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Export {
@@ -31,6 +32,8 @@ pub struct Export {
     /// The default queue type of each virtual host whose `metadata` has one. RabbitMQ's import
     /// ignores a `default_queue_type` beside the `metadata`, which 4.0 exports for every virtual host.
     pub default_queue_types: BTreeMap<String, String>,
+    /// The permissions, and then the topic permissions. Their patterns are not checked.
+    pub permissions: Vec<ExportedPermission>,
     /// The patterns of `policies`, by virtual host.
     patterns: HashMap<String, Vec<IndexedPattern>>,
 }
@@ -119,6 +122,7 @@ impl Export {
         )?;
 
         let mut reader = ExportReader::new(file.ignored_policies, file.imported_default_types);
+        reader.export.permissions = file.exported_permissions;
         reader.add_policies(file.policies);
         // Queues depend on policies and default types. All else keeps the order of the file.
         file.items.sort_by_key(|item| item.step.rank() > 0);
@@ -203,6 +207,7 @@ impl ExportReader {
             exchanges: Vec::new(),
             bindings: Vec::new(),
             default_queue_types,
+            permissions: Vec::new(),
             patterns: HashMap::new(),
         };
         Self {

@@ -2,6 +2,7 @@
 
 mod accounts;
 mod export;
+mod exported_permission;
 mod exported_policy;
 mod file;
 mod topology;
@@ -19,6 +20,7 @@ use super::refusal::Refusal;
 use super::server::Shared;
 use crate::json::printable;
 pub use export::{Export, ExportedBinding, ExportedExchange, ExportedQueue, PolicyMatches};
+pub use exported_permission::ExportedPermission;
 pub use exported_policy::ExportedPolicy;
 pub(super) use file::read;
 
@@ -88,6 +90,8 @@ pub(super) struct Definitions {
     imported_default_types: BTreeMap<String, String>,
     /// An export has no users, so it need not compile their patterns.
     skips_permissions: bool,
+    /// The permissions that were skipped.
+    exported_permissions: Vec<ExportedPermission>,
 }
 
 #[derive(Clone)]
