@@ -97,6 +97,9 @@ impl Application {
             Err(failure) => self.give_up(broker, failure).await,
         };
 
+        let present = self.held.len() + self.inbox.len();
+        self.outcome.gone = self.taken.saturating_sub(present);
+
         self.close().await;
         broker.clean_up(&self.leftovers).await;
         // A step can take connection.blocked for an answer, so an alarm voids any outcome.

@@ -38,12 +38,20 @@ impl<'a> Cause<'a> {
         let is_alike = |known: &Difference<'_>| {
             known.now == other.now && (is_refusal || known.before == other.before)
         };
+        // Whoever accepts the name of another change must still hear of a drop.
+        if self.first().is_drop != other.is_drop {
+            return false;
+        }
         self.first().kind.words == other.kind.words || self.differences.iter().any(is_alike)
     }
 
     fn title(&self) -> String {
         let effect = &self.first().effect;
-        if self.differences.iter().any(|other| other.effect != *effect) {
+        let is_mixed = self.differences.iter().any(|other| other.effect != *effect);
+        let names_result = matches!(effect, Effect::Expected(Title::BeforeResult(_)));
+        if self.first().is_drop && (is_mixed || !names_result) {
+            return self.say_of_scenarios("now drops confirmed messages");
+        } else if is_mixed {
             return self.say_of_scenarios("has another result");
         }
 

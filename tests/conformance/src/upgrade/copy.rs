@@ -3,7 +3,7 @@
 
 use amqp_broker::ExportedQueue;
 
-use super::argument::Argument;
+use super::argument::{Argument, Value};
 use super::rules::{Series, Source};
 use super::shape::{Flag, Shape, TYPE};
 use super::side::Effective;
@@ -29,23 +29,16 @@ pub(super) fn shape(
 
     for (key, value) in &queue.declaration.arguments {
         let key = key.to_string_lossy();
-        if key == TYPE || value.as_bool() == Some(false) {
+        if key == TYPE || !is_set(&value) {
             continue;
         }
-
-        // A consumer timeout or a delivery limit can be a double, such as 1.8e6, or a string. The
-        // copy keeps that type if the exporter accepts it. If the exporter refuses a double, the
-        // file has it from a template, and means an integer.
-        let copied = Argument::named(&key).and_then(|argument| {
-            let value = match exporter.checks_type_of(&key) {
-                true => argument.copy(&value),
-                false => argument.copy_with_type(&queue.written_arguments.get(&*key)?),
-            };
-            Some((argument, value?))
-        });
-        match copied {
-            Some((argument, value)) => _ = shape.arguments.insert(argument, value),
-            None => leave_out(format!("the argument {key}")),
+        let Some(argument) = Argument::named(&key) else {
+            leave_out(format!("the argument {key}"));
+            continue;
+        };
+        // An unknown value has an entry in the report.
+        if let Some(value) = self::value(queue, argument, exporter) {
+            shape.arguments.insert(argument, value);
         }
     }
 
@@ -62,4 +55,22 @@ pub(super) fn shape(
         }
     }
     shape
+}
+
+/// An argument that is `false` means the same as none.
+pub(super) fn is_set(value: &amqp_codec::Value<'_>) -> bool {
+    value.as_bool() != Some(false)
+}
+
+/// The value that the copy gets for an argument of the queue, unless we do not know such a value.
+///
+/// A consumer timeout or a delivery limit can be a double, such as 1.8e6, or a string. The copy
+/// keeps that type if the exporter accepts it. If the exporter refuses a double, the file has it
+/// from a template, and means an integer.
+pub(super) fn value(queue: &ExportedQueue, argument: Argument, exporter: Series) -> Option<Value> {
+    let key = argument.name();
+    match exporter.checks_type_of(key) {
+        true => argument.copy(&queue.declaration.arguments.get(key)?),
+        false => argument.copy_with_type(&queue.written_arguments.get(key)?),
+    }
 }

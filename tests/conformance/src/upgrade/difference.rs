@@ -15,6 +15,8 @@ use crate::compare::{Class, Kind};
 pub(super) struct Difference<'a> {
     pub(super) kind: Kind,
     pub(super) effect: Effect,
+    /// Whether the new broker drops a confirmed message that the old one has kept or refused.
+    pub(super) is_drop: bool,
     pub(super) remedy: String,
     pub(super) when: String,
     pub(super) before: String,
@@ -48,9 +50,16 @@ pub(super) fn find<'a>(trial: &Trial<'a>, [old, new]: &[Outcome; 2]) -> Vec<Diff
             }
             _ => {
                 let effect = effect(trial, *step, before, now);
+                let is_complete = old.failure().or(new.failure()).is_none();
+                let is_drop = is_complete && trial.shows_drops() && new.gone > old.gone;
+                let (kind, remedy) = match is_drop {
+                    true => (kind_of_drop(trial), remedies::for_drop(trial)),
+                    false => (kind(trial, &effect), remedy(trial, &effect)),
+                };
                 found.push(Difference {
-                    kind: kind(trial, &effect),
-                    remedy: remedy(trial, &effect),
+                    kind,
+                    remedy,
+                    is_drop,
                     effect,
                     when: trial.when(),
                     before: old.describe(before),
@@ -98,6 +107,11 @@ fn kind(trial: &Trial<'_>, effect: &Effect) -> Kind {
     Kind::new(class).with(name.split('+'))
 }
 
+/// This is one word, so a line that accepts the topic does not accept a drop.
+fn kind_of_drop(trial: &Trial<'_>) -> Kind {
+    Kind::new(Class::Messages).with([&*format!("{}-drop", trial.topic.name)])
+}
+
 fn remedy(trial: &Trial<'_>, effect: &Effect) -> String {
     match effect {
         Effect::NowRefused => remedies::for_refusal(trial),
@@ -132,6 +146,7 @@ fn in_details<'a>(trial: &Trial<'a>, before: &Details, now: &Details) -> Vec<Dif
             kind: Kind::new(*class).with([cause]),
             remedy: remedy(trial, &effect),
             effect,
+            is_drop: false,
             when: trial.when(),
             before: describe(before),
             now: describe(now),

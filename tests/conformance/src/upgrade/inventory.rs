@@ -6,15 +6,14 @@ use amqp_broker::{Export, ExportedBinding};
 
 use super::change::Change;
 use super::copy;
-use super::names::{self, Names};
+use super::names::Names;
 use super::reading::Reading;
-use super::rules::{QueueType, Refusals, Series, is_mirroring_key};
+use super::rules::{Refusals, Series, is_standard_exchange_type};
 use super::shape::Shapes;
-use super::side::{Queue, Sides, type_argument};
+use super::side::{Sides, type_argument};
 
 /// Stands in for an operator's queues. Each queue is named for its shape.
 const COMMON_QUEUES: &str = include_str!("common-queues.json");
-const STANDARD_EXCHANGE_TYPES: [&str; 4] = ["direct", "fanout", "topic", "headers"];
 
 /// What was not tried, in words, with the queues or exchanges that this concerns.
 pub(crate) type NotTried = BTreeMap<String, BTreeSet<String>>;
@@ -23,6 +22,8 @@ pub(crate) type NotTried = BTreeMap<String, BTreeSet<String>>;
 pub(crate) struct Inventory {
     /// The names of the queues that share each pair of copies.
     pub(crate) shapes: BTreeMap<Shapes, Vec<String>>,
+    /// Whether those are the queues of an export, and not the common ones.
+    pub(super) has_exported_queues: bool,
     /// The bindings whose topic key has more than two `#`. `None` without an export.
     pub(super) bindings: Option<BTreeSet<String>>,
     pub(crate) read: Vec<Change>,
@@ -39,7 +40,7 @@ impl Inventory {
         if export.is_none_or(|export| export.queues.is_empty()) {
             let common = common_queues(sides);
             let additions = Refusals::of_additions(&common, sides.rules());
-            inventory.add_queues(&common, &additions, sides, |_, _| {});
+            inventory.add_queues(&common, &additions, sides, None);
         }
         inventory
     }
@@ -51,19 +52,12 @@ impl Inventory {
 
         let additions = Refusals::of_additions(export, sides.rules());
         let mut reading = Reading::new(export, sides);
-        self.add_queues(export, &additions, sides, |queue, name| {
-            reading.add_queue(queue, name)
-        });
-        let read = reading.finish(&bindings);
-        self.read = read.changes;
-        for name in &read.uncertain_routes {
-            let what = "whether each dead letter reaches a queue, which the export leaves open";
-            self.leave_out(what.to_owned(), name);
-        }
+        self.add_queues(export, &additions, sides, Some(&mut reading));
+        self.read = reading.finish(&bindings);
+        self.has_exported_queues = !export.queues.is_empty();
         self.bindings = Some(bindings);
 
         self.leave_out_exchanges(export);
-        self.leave_out_policies(export, sides);
     }
 
     fn add_queues<'e>(
@@ -71,29 +65,20 @@ impl Inventory {
         export: &'e Export,
         additions: &'e Refusals<'e>,
         sides: &Sides,
-        mut read: impl FnMut(&Queue<'e>, &str),
+        mut reading: Option<&mut Reading<'e>>,
     ) {
         let names = Names::new(export);
         let [exporter, _] = sides.rules();
         for exported in &export.queues {
             let name = names.of(&exported.declaration.queue, &exported.virtual_host);
-            let queue = match sides.resolve(export, additions, exported) {
-                Ok(queue) => queue,
-                Err(queue_type) => {
-                    self.leave_out(format!("the queue type {queue_type}"), &name);
-                    continue;
-                }
-            };
-            read(&queue, &name);
+            let resolved = sides.resolve(export, additions, exported);
+            match (&mut reading, &resolved) {
+                (Some(reading), Ok(queue)) => reading.add_queue(queue, &name),
+                (Some(reading), Err(queue_type)) => reading.unknown_type(queue_type, &name),
+                (None, _) => {}
+            }
+            let Ok(queue) = resolved else { continue };
 
-            if !sides.differ() && !queue.undecided.is_empty() {
-                let what = "a policy whose pattern could not be evaluated";
-                self.leave_out(what.to_owned(), &name);
-            }
-            if sides.differ() && keeps_type_without_argument(&queue) {
-                let what = "an import, which ignores `type` unless x-queue-type says the same";
-                self.leave_out(what.to_owned(), &name);
-            }
             let [old, new] = [&queue.old, &queue.new].map(|effective| {
                 copy::shape(exported, effective, exporter, |what| {
                     self.leave_out(what, &name)
@@ -123,28 +108,9 @@ impl Inventory {
         let names = Names::new(export);
         for exchange in &export.exchanges {
             let kind = exchange.declaration.kind.to_string_lossy();
-            if !STANDARD_EXCHANGE_TYPES.contains(&&*kind) {
+            if !is_standard_exchange_type(&kind) {
                 let name = names.of(&exchange.declaration.exchange, &exchange.virtual_host);
                 self.leave_out(format!("the exchange type {kind}"), &name);
-            }
-        }
-    }
-
-    fn leave_out_policies(&mut self, export: &Export, sides: &Sides) {
-        if export.queues.is_empty() && !export.policies.is_empty() {
-            let what = "your policies, because the export has no queues";
-            self.left_out.entry(what.to_owned()).or_default();
-        }
-
-        let [old, new] = sides.rules();
-        for policy in &export.policies {
-            let mut invalid = old.refused_keys(policy);
-            let refused_now = new.refused_keys(policy);
-            invalid.retain(|key| refused_now.contains(key) && !is_mirroring_key(key));
-            if !invalid.is_empty() {
-                let name = names::of_policy(policy);
-                let what = format!("the {name}: both sides refuse its {}", invalid.join(", "));
-                self.left_out.entry(what).or_default();
             }
         }
     }
@@ -165,15 +131,6 @@ fn common_queues(sides: &Sides) -> Export {
         }
     }
     common
-}
-
-/// Whether only the key `type` says that this is a quorum queue or a stream.
-fn keeps_type_without_argument(queue: &Queue<'_>) -> bool {
-    let exported = queue.exported;
-    exported.written_type.is_some()
-        && type_argument(exported).is_none()
-        && queue.old.queue_type != QueueType::Classic
-        && queue.new.queue_type == queue.old.queue_type
 }
 
 fn with_many_wildcards(export: &Export) -> impl Iterator<Item = &ExportedBinding> {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use amqp_broker::{Export, ExportedBinding, ExportedPolicy};
+use amqp_broker::{Export, ExportedBinding, ExportedPermission, ExportedPolicy};
 
 /// A name has its virtual host only if the export has queues in several.
 #[derive(Clone, Copy)]
@@ -44,4 +44,12 @@ pub(super) fn of_policy(policy: &ExportedPolicy) -> String {
         false => "policy",
     };
     format!("{sort} \"{}\" in \"{}\"", policy.name, policy.virtual_host)
+}
+
+pub(super) fn of_permission(permission: &ExportedPermission) -> String {
+    let owner = format!("\"{}\" in \"{}\"", permission.user, permission.virtual_host);
+    match &permission.exchange {
+        None => format!("permissions of {owner}"),
+        Some(exchange) => format!("topic permissions of {owner} for {exchange}"),
+    }
 }

@@ -26,6 +26,9 @@ pub(super) struct Outcome {
     pub(super) facts: Vec<Fact>,
     /// The broker's words for a refusal. Other words for the same refusal are no change.
     pub(super) reply_text: String,
+    /// How many of the messages that the broker has taken are not with the application at the end.
+    /// Those that it has acked count too, so only the difference between two brokers has a meaning.
+    pub(super) gone: usize,
 }
 
 impl Fact {

@@ -3,10 +3,13 @@
 mod dead_letters;
 mod exchanges;
 mod findings;
+mod keys;
+mod permissions;
 mod policies;
 mod queues;
 mod routes;
 mod routing;
+mod unjudged;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +21,7 @@ use super::side::{Queue, Sides};
 use findings::Findings;
 use routes::Disposal;
 use routing::Id;
+pub(super) use unjudged::undeclared_copies;
 
 pub(super) struct Reading<'e> {
     export: &'e Export,
@@ -26,12 +30,6 @@ pub(super) struct Reading<'e> {
     /// Of each queue, on the old side and on the new one.
     disposals: [BTreeMap<Id<'e>, Disposal>; 2],
     findings: Findings,
-}
-
-pub(super) struct Read {
-    pub(super) changes: Vec<Change>,
-    /// The queues whose dead letters could not be followed to their end.
-    pub(super) uncertain_routes: BTreeSet<String>,
 }
 
 impl<'e> Reading<'e> {
@@ -46,11 +44,13 @@ impl<'e> Reading<'e> {
     }
 
     pub(super) fn add_queue(&mut self, queue: &Queue<'e>, name: &str) {
+        self.undecided_policies(queue, name);
+        self.unknown_values(queue.exported, name);
         if !self.sides.differ() {
             return;
         }
 
-        self.undecided_policies(queue, name);
+        self.ignored_type(queue, name);
         self.default_type(queue, name);
         self.settings(queue, name);
         self.settings_after_import(queue, name);
@@ -71,10 +71,13 @@ impl<'e> Reading<'e> {
     }
 
     /// `bindings` are those whose topic key has more than two `#`.
-    pub(super) fn finish(mut self, bindings: &BTreeSet<String>) -> Read {
+    pub(super) fn finish(mut self, bindings: &BTreeSet<String>) -> Vec<Change> {
         self.pattern_syntax();
+        self.refused_permissions();
+        self.undecided_permissions();
+        self.unknown_exchange_types();
+        self.unjudged_policies();
 
-        let mut uncertain_routes = BTreeSet::new();
         if self.sides.differ() {
             for policy in &self.export.policies {
                 self.import(policy, None);
@@ -85,11 +88,8 @@ impl<'e> Reading<'e> {
             self.policies_of_exchanges();
             self.delayed_messages();
             self.binding_keys(bindings);
-            uncertain_routes = self.dead_letter_routes();
+            self.dead_letter_routes();
         }
-        Read {
-            changes: self.findings.into_changes(),
-            uncertain_routes,
-        }
+        self.findings.into_changes()
     }
 }

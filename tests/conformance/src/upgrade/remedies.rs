@@ -44,6 +44,23 @@ pub(super) fn for_result(trial: &Trial<'_>) -> String {
     remedy.to_owned()
 }
 
+/// If only the new broker drops a message.
+pub(super) fn for_drop(trial: &Trial<'_>) -> String {
+    let remedy = match trial.topic.name {
+        "delivery-limit" | "repeated-nacks" => {
+            return format!("to keep such a message, {LIFT_LIMIT}");
+        }
+        "length-limit" | "byte-limit" | "requeue" => {
+            "set overflow to reject-publish, or give these queues a dead letter exchange"
+        }
+        "dead-letters" | "expiry" => {
+            "see to it that these queues keep their dead letter exchange and their TTL"
+        }
+        _ => FOR_MISSING_MESSAGE,
+    };
+    remedy.to_owned()
+}
+
 /// If only the new broker refuses a step.
 pub(super) fn for_refusal(trial: &Trial<'_>) -> String {
     let remedy = match (trial.setting, trial.topic.name) {

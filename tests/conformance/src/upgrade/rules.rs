@@ -8,6 +8,7 @@
 //! Each rule names the module of RabbitMQ that it was read from. The rules that the in-memory
 //! broker shares are in `amqp_broker::effective_policy`.
 
+mod latin1;
 mod operator_policy;
 mod pattern_syntax;
 mod policy_choice;
@@ -22,9 +23,10 @@ mod fixtures;
 #[cfg(test)]
 mod on_rabbitmq;
 
-pub(crate) use pattern_syntax::RegexLibrary;
+pub(crate) use latin1::latin1_prefix;
+pub(crate) use pattern_syntax::{Construct, RegexLibrary};
 pub(crate) use policy_choice::{Chosen, choose_for_exchange};
 pub(crate) use queue_type::QueueType;
 pub(crate) use refusals::Refusals;
-pub(crate) use series::{Series, is_mirroring_key};
+pub(crate) use series::{Series, is_mirroring_key, is_standard_exchange_type};
 pub(crate) use settings::{Setting, Source};

@@ -12,6 +12,7 @@ use super::change::Change;
 use super::difference::{self, Difference};
 use super::inventory::NotTried;
 use super::outcome::Outcome;
+use super::reading::undeclared_copies;
 use super::shape::Shapes;
 use super::side::Sides;
 use super::trial::{Plan, Trial};
@@ -85,10 +86,13 @@ impl<'a> Run<'a> {
         }
 
         let differences = self.differences(plan, tell).await;
-        Summary {
-            changes: causes::fold(differences),
-            ..self.summary.into_inner()
+        let mut summary = self.summary.into_inner();
+        summary.changes = causes::fold(differences);
+        if plan.has_exported_queues {
+            let queues = summary.not_tried.get(HIDDEN);
+            summary.changes.extend(queues.and_then(undeclared_copies));
         }
+        summary
     }
 
     async fn differences<'t>(&self, plan: &Plan<'t>, tell: impl Fn(bool)) -> Vec<Difference<'t>> {

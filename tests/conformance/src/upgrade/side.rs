@@ -1,11 +1,12 @@
 //! The two sides of a comparison, as far as they decide what becomes of an exported queue.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ptr;
 
-use amqp_broker::{Export, ExportedPolicy, ExportedQueue};
+use amqp_broker::{Export, ExportedPolicy, ExportedQueue, PolicyMatches};
 use amqp_codec::Value;
 
-use super::rules::{Chosen, QueueType, Refusals, RegexLibrary, Series, Setting};
+use super::rules::{Chosen, QueueType, Refusals, RegexLibrary, Series, Setting, latin1_prefix};
 use super::shape::TYPE;
 
 /// Some versions of RabbitMQ store this in place of a missing `x-queue-type`.
@@ -63,6 +64,19 @@ impl Side {
         self.default_type.unwrap_or(QueueType::Classic)
     }
 
+    /// The type that a queue without `x-queue-type` gets, or the name of an unknown one.
+    pub(super) fn imported_type<'e>(
+        self,
+        export: &'e Export,
+        queue: &ExportedQueue,
+    ) -> Result<QueueType, &'e str> {
+        let default = match export.default_queue_types.get(&queue.virtual_host) {
+            None => self.assumed_default_type(),
+            Some(name) => QueueType::named(name).ok_or(name.as_str())?,
+        };
+        Ok(default.for_declaration(&queue.declaration))
+    }
+
     /// Whether an argument that names a missing exchange keeps a policy from sending dead letters
     /// or unroutable messages elsewhere, and changes nothing else.
     pub(super) fn lets_arguments_stop_forwarding(self) -> bool {
@@ -87,6 +101,49 @@ impl Sides {
     pub(super) fn rules(&self) -> [Series; 2] {
         let known = self.old.series.or(self.new.series).unwrap_or(Series::V4_0);
         [self.old, self.new].map(|side| side.series.unwrap_or(known))
+    }
+
+    /// The library of the new side, if the old side may have another.
+    pub(super) fn changed_regex_library(&self) -> Option<RegexLibrary> {
+        let old = self.old.regex_library;
+        self.new.regex_library.filter(|new| old != Some(*new))
+    }
+
+    pub(super) fn has_latin1_classes(&self) -> bool {
+        [self.old.regex_library, self.new.regex_library].contains(&Some(RegexLibrary::Pcre))
+    }
+
+    /// Whether a side may come to another result than our matcher, whose classes are ASCII.
+    pub(super) fn may_read_as_latin1(&self, pattern: &str, name: &str) -> bool {
+        self.has_latin1_classes()
+            && !name.is_ascii()
+            && latin1_prefix(pattern).is_some_and(|prefix| name.starts_with(&prefix))
+    }
+
+    /// A policy that matches only on some versions of Erlang is undecided, even if it is matching.
+    pub(super) fn policies_matching<'e>(
+        &self,
+        export: &'e Export,
+        host: &str,
+        name: &str,
+    ) -> PolicyMatches<'e> {
+        let mut matches = export.policies_matching(host, name);
+        if name.is_ascii() {
+            return matches;
+        }
+
+        for policy in &export.policies {
+            if policy.virtual_host == host
+                && self.may_read_as_latin1(&policy.pattern, name)
+                && !matches
+                    .undecided
+                    .iter()
+                    .any(|known| ptr::eq(*known, policy))
+            {
+                matches.undecided.push(policy);
+            }
+        }
+        matches
     }
 
     /// A sentence for each way in which the versions limit what a report is worth.
@@ -117,7 +174,7 @@ impl Sides {
     /// `additions` are the keys that the old side cannot have.
     ///
     /// # Errors
-    /// The name of the queue's type, if that belongs to a plugin.
+    /// The name of the queue's type, if we do not know it.
     pub(super) fn resolve<'e>(
         &self,
         export: &'e Export,
@@ -126,7 +183,7 @@ impl Sides {
     ) -> Result<Queue<'e>, &'e str> {
         let [old_type, new_type] = self.types(export, exported)?;
         let name = exported.declaration.queue.to_string_lossy();
-        let matches = export.policies_matching(&exported.virtual_host, &name);
+        let matches = self.policies_matching(export, &exported.virtual_host, &name);
 
         let [old_rules, new_rules] = self.rules();
         let on_old_side = matches.matching.iter();
@@ -155,25 +212,18 @@ impl Sides {
         export: &'e Export,
         queue: &'e ExportedQueue,
     ) -> Result<[QueueType; 2], &'e str> {
-        let named = |name: &'e str| QueueType::named(name).ok_or(name);
-        let default_on = |side: Side| {
-            let of_host = export.default_queue_types.get(&queue.virtual_host);
-            let default = of_host.map_or(Ok(side.assumed_default_type()), |name| named(name));
-            default.map(|default| default.for_declaration(&queue.declaration))
-        };
-
         let argument = type_argument(queue);
         let old = match &*queue.queue_type {
             UNDEFINED => QueueType::Classic,
-            name => named(name)?,
+            name => QueueType::named(name).ok_or(name)?,
         };
         // A file that was written by hand can have a `type` that no default explains.
-        let is_by_default =
-            argument.is_none() && (old == QueueType::Classic || default_on(self.old) == Ok(old));
+        let is_by_default = argument.is_none()
+            && (old == QueueType::Classic || self.old.imported_type(export, queue) == Ok(old));
 
         let new = match self.classic_queues {
             ClassicQueues::BecomeQuorumQueues if old == QueueType::Classic => QueueType::Quorum,
-            _ if is_by_default && self.brokers_differ() => default_on(self.new)?,
+            _ if is_by_default && self.brokers_differ() => self.new.imported_type(export, queue)?,
             _ => old,
         };
         Ok([old, new])

@@ -8,6 +8,7 @@ use super::scenario::{Condition, On, Scenario, Topic};
 use super::scenarios::{DECLARATION, TOPICS};
 use super::shape::{Setting, Shapes};
 use super::step::Step;
+use crate::compare::Class;
 
 #[derive(Clone)]
 pub(super) struct Trial<'a> {
@@ -31,6 +32,8 @@ pub(crate) struct Plan<'a> {
     /// One for each pair of shapes. It decides what else can be played on them.
     pub(super) declarations: Vec<Trial<'a>>,
     pub(super) scenarios: Vec<Trial<'a>>,
+    /// Whether the copies are those of an export, and not of the common queues.
+    pub(super) has_exported_queues: bool,
 }
 
 impl<'a> Plan<'a> {
@@ -41,6 +44,7 @@ impl<'a> Plan<'a> {
                 .iter()
                 .flat_map(|topic| trials(topic, inventory))
                 .collect(),
+            has_exported_queues: inventory.has_exported_queues,
         }
     }
 
@@ -123,6 +127,15 @@ impl Trial<'_> {
             Some(setting) => format!("{} with {setting}", self.scenario.when),
             None => self.scenario.when.to_owned(),
         }
+    }
+
+    /// Whether a message that the application has not got from the new broker by the end is gone.
+    pub(super) fn shows_drops(&self) -> bool {
+        let reads_dead_letters =
+            |step: &Step| matches!(step, Step::ReadDeadLetters | Step::KeepFailing(_));
+        self.topic.class == Class::Messages
+            && (!self.shapes.new.has(Argument::DeadLetterExchange)
+                || self.scenario.steps.iter().any(reads_dead_letters))
     }
 
     pub(super) fn is_large(&self) -> bool {

@@ -39,6 +39,15 @@ impl Checked {
         change.unwrap_or_else(|| panic!("no {kind} in {}", self.text))
     }
 
+    /// The queues of all cases of a change, sorted.
+    fn queues(&self, kind: &str) -> Vec<&str> {
+        let cases = self.change(kind)["cases"].as_array().expect("a list");
+        let queues = cases.iter().filter_map(|case| case["queues"].as_array());
+        let mut names = Vec::from_iter(queues.flatten().filter_map(Value::as_str));
+        names.sort_unstable();
+        names
+    }
+
     /// A field of the only case of a change.
     fn only(&self, kind: &str, field: &str) -> &Value {
         let cases = &self.change(kind)["cases"];
@@ -68,7 +77,8 @@ async fn check(options: &str, definitions: &Value, accepted: &str) -> Checked {
     }
 }
 
-/// A plugin's queue has no copy, which leaves the scenarios that are played once.
+/// A plugin's queue has no copy, which leaves the scenarios that are played once. Its entry is
+/// `queues:unknown-type`.
 fn no_copies() -> Value {
     json!({"queues": [{"name": "q", "type": "mqtt"}]})
 }
@@ -79,7 +89,7 @@ async fn between(old: Fault, new: Fault, definitions: &Value, options: &str) -> 
     check(
         &format!("amqp://{old} --with amqp://{new} {options}"),
         definitions,
-        "",
+        "queues:unknown-type",
     )
     .await
 }
@@ -154,13 +164,14 @@ async fn the_changes_name_the_queues_of_the_export_and_the_broker_never_hears_of
     #[rustfmt::skip]
     assert_eq!(first.kinds(), [
         // These name queues.
-        "messages:repeated-nacks", "answer:import-mirroring", "answer:x-queue-master-locator",
-        "answer:x-queue-version", "order:priorities", "header:x-acquired-count",
+        "messages:repeated-nacks", "messages:undeclared-copy", "answer:import-mirroring",
+        "answer:x-queue-master-locator", "answer:x-queue-version", "order:priorities",
+        "queues:ignored-type", "queues:consumer-timeout", "header:x-acquired-count",
         "header:x-delivery-count", "delivery:redelivered", "reply-code:global-prefetch",
         // These concern everybody.
         "answer:frame-max", "answer:durable", "answer:transaction-size", "confirms:direct-reply-to",
     ], "{text}");
-    assert_eq!((first.status, xml.matches("<failure ").count()), (1, 13));
+    assert_eq!((first.status, xml.matches("<failure ").count()), (1, 16));
     let [dropped, dead] = [0, 1].map(|index| &json["changes"][0]["cases"][index]);
     assert_eq!(dropped["before"], "dropped after 21 deliveries");
     assert_eq!(dropped["queues"], json!(["own-bills"]));
@@ -176,7 +187,7 @@ async fn the_changes_name_the_queues_of_the_export_and_the_broker_never_hears_of
     assert_eq!(not_tried["the argument x-plugin"], json!(["own-bills"]));
     assert!(text.contains("\n- the policy key consumer-timeout\n    for own-orders<\\u{1b}>\n"));
     assert!(text.contains("[answer:import-mirroring]\n  (read from the export, not tried)\n"));
-    assert_eq!(json["changes"][1]["evidence"], "read");
+    assert_eq!(json["changes"][2]["evidence"], "read");
     let last_line = text
         .lines()
         .rfind(|line| line.starts_with("- "))
@@ -194,7 +205,7 @@ async fn the_changes_name_the_queues_of_the_export_and_the_broker_never_hears_of
     assert_eq!(*declared.lock().expect("no panic"), [""; 0]);
 
     let lines = "answer\nheader\nmessages:repeated-nacks # ours\norder:priorities\nany:global-prefetch\n\
-        confirms\ndelivery";
+        confirms\ndelivery\nqueues\nmessages:undeclared-copy";
     let second = check(&url, &definitions, lines).await;
     assert_eq!(
         (second.status, &second.json["accepted"]),
@@ -262,7 +273,7 @@ async fn a_queue_without_a_type_gets_the_default_type_of_the_new_broker() {
         &json!(["q"])
     );
     assert_eq!(
-        checked.only("messages:delivery-limit", "now"),
+        checked.only("messages:delivery-limit-drop", "now"),
         "dropped after 21 deliveries"
     );
 }
@@ -292,15 +303,15 @@ async fn one_broker_previews_quorum_queues_without_the_settings_that_they_refuse
     for kind in [
         "answer:auto-delete",
         "answer:x-queue-mode",
-        "messages:delivery-limit",
+        "messages:delivery-limit-drop",
     ] {
         assert_eq!(checked.only(kind, "queues"), &json!(["q"]));
     }
-    // The topic's own title is about the messages that the queue keeps.
-    assert_eq!(checked.only("messages:length-limit", "now"), "confirmed");
+    let overflow = "messages:length-limit-drop";
+    assert_eq!(checked.only(overflow, "now"), "confirmed");
     assert_eq!(
-        checked.change("messages:length-limit")["title"],
-        "Publishing 13 messages to a queue for 10 gives the publisher other answers"
+        checked.change(overflow)["title"],
+        "Publishing 13 messages to a queue for 10 now drops confirmed messages"
     );
 
     let nothing_to_do = check(&options, &json!({"queues": [stream]}), "").await;
@@ -325,7 +336,10 @@ async fn the_remedies_for_tried_changes_remove_them() {
 
     let (before, after) = tokio::join!(check(&options, &plain, ""), check(&options, &remedied, ""));
     for (kind, words) in [
-        ("messages:delivery-limit", r#"set "delivery-limit": -1"#),
+        (
+            "messages:delivery-limit-drop",
+            r#"set "delivery-limit": -1"#,
+        ),
         ("answer:x-max-priority", "remove x-max-priority"),
         ("answer:x-queue-mode", "remove x-queue-mode"),
         (
@@ -517,8 +531,32 @@ async fn the_same_refusal_for_another_reason_is_a_change() {
     let checked = between(old, new, &definitions, "").await;
     assert_eq!(
         checked.kinds(),
-        ["answer:x-max-priority", "reply-code:x-expires"]
+        [
+            "messages:undeclared-copy",
+            "answer:x-max-priority",
+            "reply-code:x-expires"
+        ]
     );
+}
+
+#[tokio::test]
+async fn what_could_not_be_judged_fails_the_run_until_it_is_accepted() {
+    let broker = Broker::start().await.expect("a port");
+    let options = format!("{} --like 4.0", broker.url());
+    let definitions = json!({"queues": [
+        {"name": "template", "arguments": {"x-queue-type": "${TYPE}"}},
+        {"name": "refused", "durable": false, "arguments": {"x-queue-type": "quorum"}},
+    ]});
+    let kinds = ["messages:undeclared-copy", "queues:unknown-type"];
+    let lines = kinds.join("\n");
+
+    let (failed, passed) = tokio::join!(
+        check(&options, &definitions, ""),
+        check(&options, &definitions, &lines)
+    );
+    assert_eq!((failed.status, failed.kinds()), (1, kinds.to_vec()));
+    assert_eq!(failed.only(kinds[0], "queues"), &json!(["refused"]));
+    assert_eq!(passed.status, 0, "{}", passed.text);
 }
 
 #[tokio::test]

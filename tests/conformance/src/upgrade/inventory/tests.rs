@@ -1,8 +1,10 @@
 mod dead_letters;
+mod unjudged;
 
 use serde_json::{Value, json};
 
 use super::*;
+use crate::upgrade::rules::QueueType;
 use crate::upgrade::scenarios::TOPICS;
 use crate::upgrade::shape::Shape;
 use crate::upgrade::side::{ClassicQueues, Side};
@@ -24,7 +26,15 @@ fn upgrade() -> Sides {
     sides(Series::V3_13, Series::V4_3)
 }
 
+/// Without the entry that every classic queue gets on 4.3.
 fn inventory(definitions: &Value, sides: Sides) -> Inventory {
+    let mut inventory = whole_inventory(definitions, sides);
+    let changes = &mut inventory.read;
+    changes.retain(|change| change.kind.to_string() != "queues:consumer-timeout");
+    inventory
+}
+
+fn whole_inventory(definitions: &Value, sides: Sides) -> Inventory {
     Inventory::new(
         Some(&Export::read(definitions.to_string()).unwrap()),
         &sides,
@@ -130,7 +140,7 @@ fn a_copy_has_what_arguments_and_policies_mean_together() {
         (json!({}), json!({"consumer-timeout": 1, "ha-mode": "all"}), json!(null),
             "classic", "the policy key consumer-timeout, the policy key ha-mode"),
         (json!({"x-max-length": "1", "x-expires": -1, "x-single-active-consumer": false}), json!(null), json!(null),
-            "classic", "the argument x-expires, the argument x-max-length"),
+            "classic", ""),
         (json!({"x-stream-max-segment-size-bytes": 2}), json!(null), json!(null),
             "stream x-stream-max-segment-size-bytes=100000000", ""),
         (json!({"x-delayed-retry-min": 1}), json!(null), json!(null),
@@ -139,7 +149,7 @@ fn a_copy_has_what_arguments_and_policies_mean_together() {
         (json!({"x-consumer-timeout": 1.8e6, "x-delivery-limit": "9", "x-message-ttl": 6e4}), json!(null), json!(null),
             "quorum x-consumer-timeout=3600000.0 x-delivery-limit=\"5\" x-message-ttl=3600000", ""),
         (json!({}), json!({"max-length": "many"}), json!(null),
-            "classic", "the policy \"p\" in \"/\": both sides refuse its max-length, the policy key max-length"),
+            "classic", "the policy key max-length"),
     ];
     for (arguments, definition, operators, copy, left_out) in rows {
         let operator_policy = json!({
@@ -194,7 +204,10 @@ fn each_side_gives_a_queue_its_own_type() {
 
         let found = inventory(&json!({"vhosts": hosts, "queues": [queue]}), sides);
         assert_eq!(copies(&found), types, "{queue}");
-        let expected = (types[0] != types[1]).then_some("queues:default-queue-type q");
+        let expected = match types {
+            ["quorum", "quorum"] => Some("queues:ignored-type q"),
+            [old, new] => (old != new).then_some("queues:default-queue-type q"),
+        };
         assert_eq!(names(&found), Vec::from_iter(expected), "{queue}");
     }
 }
@@ -306,17 +319,12 @@ fn a_match_that_exceeds_its_bound_is_a_change_unless_the_policy_could_not_win() 
             ],
             "queues": [queue(&name, "classic")],
         });
-        let same_series = inventory(&definitions, sides(Series::V4_3, Series::V4_3));
-        assert_eq!(
-            (same_series.read.len(), same_series.left_out.len()),
-            (0, expected)
-        );
-
-        let found = inventory(&definitions, upgrade());
-        assert_eq!(
-            names(&found),
-            vec![format!("messages:undecided-policy {name}"); expected]
-        );
+        for sides in [upgrade(), sides(Series::V4_3, Series::V4_3)] {
+            assert_eq!(
+                names(&inventory(&definitions, sides)),
+                vec![format!("messages:undecided-policy {name}"); expected]
+            );
+        }
     }
 }
 
@@ -361,9 +369,25 @@ fn only_quorum_queues_keep_their_consumer_timeout() {
         "queues": [queue("a", "classic"), queue("b", "quorum")],
     });
     assert_eq!(
-        names(&inventory(&definitions, upgrade())),
+        names(&whole_inventory(&definitions, upgrade())),
         ["queues:consumer-timeout a"]
     );
+}
+
+#[test]
+fn each_classic_queue_loses_the_consumer_timeout_of_the_node() {
+    let queues = QueueType::ALL.map(|own| queue(own.name(), own.name()));
+    let definitions = json!({"queues": queues});
+    let names = |old, new| names(&whole_inventory(&definitions, sides(old, new)));
+
+    for old in [Series::V3_11, Series::V3_13, Series::V4_2] {
+        assert_eq!(
+            names(old, Series::V4_3),
+            ["queues:consumer-timeout classic"]
+        );
+    }
+    assert_eq!(names(Series::V3_13, Series::V4_2), [""; 0]);
+    assert_eq!(names(Series::V4_3, Series::new(4, 4)), [""; 0]);
 }
 
 #[test]
@@ -406,18 +430,19 @@ fn the_types_of_plugins_are_named() {
         "queues": [queue("q", "classic"), queue("sensor", "mqtt")],
     });
     let found = inventory(&definitions, upgrade());
-    assert_eq!(names(&found), ["answer:x-delayed-message q"]);
+    let unknown_type = "queues:unknown-type sensor";
+    assert_eq!(names(&found), ["answer:x-delayed-message q", unknown_type]);
+    assert!(found.read[0].remedy.contains("guide/delays.md"));
     assert_eq!(
         json!(found.left_out),
         json!({
             "the exchange type x-consistent-hash": ["hash"],
             "the exchange type x-delayed-message": ["later"],
-            "the queue type mqtt": ["sensor"],
         })
     );
     assert_eq!(
         names(&inventory(&definitions, sides(Series::V3_13, Series::V4_2))),
-        [""; 0]
+        [unknown_type]
     );
 }
 
@@ -434,6 +459,7 @@ fn an_export_without_queues_gets_the_common_shapes_and_its_policies_are_read() {
         [
             "messages:mirroring",
             "messages:equal-priority",
+            "messages:policies-without-queues",
             "answer:import-mirroring"
         ]
     );
@@ -495,7 +521,8 @@ fn each_remedy_removes_its_entry() {
     ];
     for (kind, words, before, after) in rows {
         let [before, after] = [before, after].map(|(policies, queue)| {
-            let found = inventory(&json!({"policies": policies, "queues": [queue]}), upgrade());
+            let definitions = json!({"policies": policies, "queues": [queue]});
+            let found = whole_inventory(&definitions, upgrade());
             let mut changes = found.read.into_iter();
             changes.find(|change| change.kind.to_string() == kind)
         });

@@ -1,31 +1,30 @@
 //! The losses that show only on the whole route of a dead letter. A copy has no such route.
 
-use std::collections::BTreeSet;
-
 use super::Reading;
 use super::findings::{Finding, Text};
-use super::routes::{Arrival, Loss, Routes};
-use super::routing::Router;
+use super::routes::{Arrival, LENGTH_MAX, Loss, Routes};
+use super::routing::{Doubt, Router};
 use crate::upgrade::names::Names;
 use crate::upgrade::step::FAILURES_MAX;
 
 impl Reading<'_> {
-    /// Returns the queues whose dead letters could not be followed to their end.
-    pub(super) fn dead_letter_routes(&mut self) -> BTreeSet<String> {
+    pub(super) fn dead_letter_routes(&mut self) {
         // We do not know the delivery limits of another product.
         if self.sides.new.series.is_none() {
-            return BTreeSet::new();
+            return;
         }
 
         let [old_rules, new_rules] = self.sides.rules();
         let [old_queues, new_queues] = &self.disposals;
-        let router = Router::new(self.export);
+        let router = Router::new(self.export, &self.sides);
         let old = Routes::new(old_queues, &router);
-        // The old side must not use up the steps of the new one.
-        router.renew_steps();
         let new = Routes::new(new_queues, &router);
 
         let names = Names::new(self.export);
+        let failing_on = |route: &[&str], host: &str| {
+            let route = names.of(route.join(" -> "), host);
+            format!("Failing a message again and again, on the route {route}")
+        };
         for (id @ (host, name), queue) in new_queues {
             let Some(limit) = queue.delivery_limit else {
                 continue;
@@ -35,12 +34,13 @@ impl Reading<'_> {
                 was_lost && old_rules.limits_inherited_failures() && old.arrivals.contains_key(id);
             let inherits = new_rules.limits_inherited_failures() && !had_inherited;
 
-            let lost = new.losses.get(id).and_then(|loss| {
-                on_route(loss, limit).filter(|_| !was_lost).or_else(|| {
-                    let arrival = new.arrivals.get(id).filter(|_| inherits)?;
-                    inherited(arrival, limit)
-                })
-            });
+            let losses = new.losses.get(id).map_or(&[][..], Vec::as_slice);
+            let new_losses = losses.iter().filter(|_| !was_lost);
+            let mut lost = Vec::from_iter(new_losses.filter_map(|loss| on_route(loss, limit)));
+            if lost.is_empty() && !losses.is_empty() && inherits {
+                let arrival = new.arrivals.get(id);
+                lost.extend(arrival.and_then(|arrival| inherited(arrival, limit)));
+            }
             let new_cycle = new.stuck.get(id).filter(|_| !old.stuck.contains_key(id));
             let stuck = new_cycle.map(|route| stuck(route, limit));
 
@@ -50,17 +50,39 @@ impl Reading<'_> {
                     Some(limit) if was_lost => format!("dropped after {}", deliveries(limit)),
                     Some(limit) => format!("dead-lettered after {}", deliveries(limit)),
                 };
-                let route = names.of(route.join(" -> "), host);
-                let when = format!("Failing a message again and again, on the route {route}");
+                let when = failing_on(route, host);
                 let name = names.of(name, host);
                 self.findings
                     .add(finding, Text { when, before, now }, Some(&name));
             }
         }
 
-        let uncertain = new.uncertain.iter();
-        uncertain.map(|(host, name)| names.of(name, host)).collect()
+        for (&((host, name), doubt), route) in &new.doubts {
+            let (finding, when) = match doubt {
+                Doubt::OutOfSteps => (
+                    Finding::UnfinishedSearch,
+                    "Following dead letters".to_owned(),
+                ),
+                _ => (Finding::UndecidedRoute, failing_on(route, host)),
+            };
+            let text = Text::unknown(when, &reason(doubt));
+            self.findings
+                .add(finding, text, Some(&names.of(name, host)));
+        }
     }
+}
+
+fn reason(doubt: Doubt) -> String {
+    let reason = match doubt {
+        Doubt::SomeMessages => "the route depends on the message's key or headers, or on a plugin",
+        Doubt::UndecidedAlternate => {
+            "the policies that an exchange may have disagree on its alternate exchange"
+        }
+        Doubt::MissingQueue => "the last queue is not in the export, or has an unknown type",
+        Doubt::TooLong => &format!("the route has more than {LENGTH_MAX} queues"),
+        Doubt::OutOfSteps => "the search has used up its steps",
+    };
+    reason.to_owned()
 }
 
 /// A finding, its route, and what happens now.

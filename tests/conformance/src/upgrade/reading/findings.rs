@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::compare::{Class, Kind};
 use crate::upgrade::change::{Case, Change, Evidence, LIFT_LIMIT, SPLIT_BINDING};
+use crate::upgrade::rules::{Construct, RegexLibrary};
 
 /// In the order of a report.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,13 +18,24 @@ pub(super) enum Finding {
     OtherSettingsAfterImport,
     EqualPriority,
     UndecidedPolicy,
+    UndecidedRoute,
+    UnfinishedSearch,
+    UnknownValue,
+    PoliciesWithoutQueues,
+    UndeclaredCopy,
     MirroringRefused,
     /// The new broker refuses this key of a policy.
     KeyRefused(String),
     PatternSyntax,
+    PermissionPattern,
+    InvalidPolicy,
+    UndecidedPermission,
+    UnknownExchangeType,
     DelayedMessages,
     BindingKey,
     DefaultType,
+    UnknownType,
+    IgnoredType,
     ConsumerTimeout,
 }
 
@@ -53,12 +65,23 @@ impl Finding {
             Self::OtherSettingsAfterImport => named(Class::Messages, "settings-after-import"),
             Self::EqualPriority => named(Class::Messages, "equal-priority"),
             Self::UndecidedPolicy => named(Class::Messages, "undecided-policy"),
+            Self::UndecidedRoute => named(Class::Messages, "undecided-route"),
+            Self::UnfinishedSearch => named(Class::Messages, "unfinished-search"),
+            Self::UnknownValue => named(Class::Messages, "unknown-value"),
+            Self::PoliciesWithoutQueues => named(Class::Messages, "policies-without-queues"),
+            Self::UndeclaredCopy => named(Class::Messages, "undeclared-copy"),
             Self::MirroringRefused => named(Class::Answer, "import-mirroring"),
             Self::KeyRefused(key) => named(Class::Answer, &format!("import-{key}")),
             Self::PatternSyntax => named(Class::Answer, "pattern-syntax"),
+            Self::PermissionPattern => named(Class::Answer, "permission-pattern"),
+            Self::InvalidPolicy => named(Class::Answer, "invalid-policy"),
+            Self::UndecidedPermission => named(Class::Answer, "undecided-permission"),
+            Self::UnknownExchangeType => named(Class::Answer, "unknown-exchange-type"),
             Self::DelayedMessages => named(Class::Answer, "x-delayed-message"),
             Self::BindingKey => named(Class::Answer, "routing"),
             Self::DefaultType => named(Class::Queues, "default-queue-type"),
+            Self::UnknownType => named(Class::Queues, "unknown-type"),
+            Self::IgnoredType => named(Class::Queues, "ignored-type"),
             Self::ConsumerTimeout => named(Class::Queues, "consumer-timeout"),
         }
     }
@@ -79,15 +102,38 @@ impl Finding {
                 "Removing the keys that the import refuses gives a queue other settings"
             }
             Self::EqualPriority => "Policies have the same priority, so another one can win",
-            Self::UndecidedPolicy => "A policy may match, but its pattern could not be evaluated",
+            Self::UndecidedPolicy => "Not judged: whether the pattern of a policy matches",
+            Self::UndecidedRoute => {
+                "Not judged: whether each dead letter reaches a queue that keeps it"
+            }
+            Self::UnfinishedSearch => {
+                "Not judged: the dead-letter routes that the search had no steps left for"
+            }
+            Self::UnknownValue => "Not judged: an argument with an unknown value",
+            Self::PoliciesWithoutQueues => {
+                "Not judged: what the policies do, because the export has no queues"
+            }
+            Self::UndeclaredCopy => "Not judged: queues whose copy cannot be declared",
             Self::MirroringRefused => "The import of the file is refused for a mirroring policy",
             Self::KeyRefused(key) => {
                 &format!("The import of the file is refused for a policy's {key}")
             }
             Self::PatternSyntax => "The import of the file is refused for the syntax of a pattern",
+            Self::PermissionPattern => {
+                "The import of the file is refused for the pattern of a permission"
+            }
+            Self::InvalidPolicy => "Not judged: a policy that neither version accepts",
+            Self::UndecidedPermission => {
+                "Not judged: whether a permission still matches a name that is not ASCII"
+            }
+            Self::UnknownExchangeType => "Not judged: an exchange of an unknown type",
             Self::DelayedMessages => "The plugin for delayed messages no longer runs",
             Self::BindingKey => "A binding with three # in one key is now refused",
             Self::DefaultType => "A queue without x-queue-type gets another type",
+            Self::UnknownType => "Not judged: queues of an unknown type",
+            Self::IgnoredType => {
+                "Not judged: queues that an import gives another type than the file says"
+            }
             Self::ConsumerTimeout => "A queue no longer times out a stuck consumer",
         };
         title.to_owned()
@@ -111,7 +157,20 @@ impl Finding {
                 "narrow the pattern or the apply-to of the policy that would apply"
             }
             Self::EqualPriority => "give the policy that should win a higher priority",
-            Self::UndecidedPolicy => "simplify the pattern in the export, and check again",
+            Self::UndecidedPolicy => {
+                "simplify the pattern, and check again; for a name that is not ASCII, spell out \
+                 its classes, such as [^.] in place of \\w"
+            }
+            Self::UndecidedRoute => &format!(
+                "give the queue a dead-letter-routing-key with a route, or its dead letter \
+                 exchange an alternate exchange; or {LIFT_LIMIT}"
+            ),
+            Self::UnfinishedSearch => "check one virtual host at a time, or split the export",
+            Self::UnknownValue => "write the real value into the export, and check again",
+            Self::PoliciesWithoutQueues => {
+                "export the definitions while your applications have their queues"
+            }
+            Self::UndeclaredCopy => "remove the refused setting from the export, and check again",
             Self::MirroringRefused => {
                 "remove the ha- keys from the policy, and the policy itself if it has no others"
             }
@@ -121,18 +180,50 @@ impl Finding {
                 "remove {key} from the policy, and the policy itself if it has no other key"
             ),
             Self::PatternSyntax => "rewrite that part of the pattern before you upgrade",
-            Self::DelayedMessages => "delay messages in queues with a TTL, and delete the exchange",
+            Self::PermissionPattern => "rewrite or shorten the pattern before you upgrade",
+            Self::InvalidPolicy => "correct the policy in the export, and check again",
+            Self::UndecidedPermission => {
+                "spell out the classes of the pattern, such as [^.] in place of \\w"
+            }
+            Self::UnknownExchangeType => "write the real type into the export, and check again",
+            Self::DelayedMessages => {
+                "use the delay queues of amqp-client/guide/delays.md, and delete the exchange once \
+                 it holds no message; a TTL and a dead letter exchange alone can lose messages"
+            }
             Self::BindingKey => SPLIT_BINDING,
             Self::DefaultType => {
                 "give these queues their old type as x-queue-type, in the export and in your \
                  applications"
             }
+            Self::UnknownType => {
+                "write the real type into the export, or test the queues of a plugin yourself"
+            }
+            Self::IgnoredType => "give these queues their type as the argument x-queue-type",
             Self::ConsumerTimeout => {
                 "move these queues to quorum queues, with x-queue-type = quorum, or watch their \
                  unacked messages"
             }
         };
         remedy.to_owned()
+    }
+}
+
+impl Text {
+    /// For what we cannot judge.
+    pub(super) fn unknown(when: String, reason: &str) -> Self {
+        Self {
+            when,
+            before: "unknown".to_owned(),
+            now: format!("unknown; {reason}"),
+        }
+    }
+
+    pub(super) fn refused_construct(when: String, construct: &Construct, by: RegexLibrary) -> Self {
+        Self {
+            when,
+            before: format!("{} is read as {}", construct.text, construct.meaning),
+            now: format!("{by} refuses it"),
+        }
     }
 }
 

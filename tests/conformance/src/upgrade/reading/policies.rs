@@ -54,8 +54,7 @@ impl Reading<'_> {
 
     /// This depends on the version of Erlang, so also two nodes of one series can differ.
     pub(super) fn pattern_syntax(&mut self) {
-        let old = self.sides.old.regex_library;
-        let Some(new) = self.sides.new.regex_library.filter(|new| old != Some(*new)) else {
+        let Some(new) = self.sides.changed_regex_library() else {
             return;
         };
 
@@ -64,11 +63,8 @@ impl Reading<'_> {
                 continue;
             };
             let name = names::of_policy(policy);
-            let text = Text {
-                when: format!("Importing the {name}, with the pattern {}", policy.pattern),
-                before: format!("{} is read as {}", construct.text, construct.meaning),
-                now: format!("{new} refuses it"),
-            };
+            let when = format!("Importing the {name}, with the pattern {}", policy.pattern);
+            let text = Text::refused_construct(when, &construct, new);
             self.findings.add(Finding::PatternSyntax, text, None);
         }
     }

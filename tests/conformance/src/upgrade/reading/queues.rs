@@ -9,26 +9,8 @@ use crate::upgrade::rules::{QueueType, Setting, Source};
 use crate::upgrade::side::{ClassicQueues, Effective, Queue};
 
 const CONSUMER_TIMEOUT: &str = "consumer-timeout";
-/// A queue is listed under so many undecided policies.
-const UNDECIDED_MAX: usize = 8;
 
 impl Reading<'_> {
-    pub(super) fn undecided_policies(&mut self, queue: &Queue<'_>, name: &str) {
-        for policy in queue.undecided.iter().take(UNDECIDED_MAX) {
-            let text = Text {
-                when: format!(
-                    "The {}, with the pattern {}",
-                    names::of_policy(policy),
-                    policy.pattern
-                ),
-                before: "unknown".to_owned(),
-                now: "unknown; the copy was tried without this policy".to_owned(),
-            };
-            self.findings
-                .add(Finding::UndecidedPolicy, text, Some(name));
-        }
-    }
-
     pub(super) fn default_type(&mut self, queue: &Queue<'_>, name: &str) {
         let is_intended = self.sides.classic_queues == ClassicQueues::BecomeQuorumQueues
             && queue.old.queue_type == QueueType::Classic;
@@ -60,10 +42,21 @@ impl Reading<'_> {
         {
             keys.remove("delivery-limit");
         }
-        if !rules.has_consumer_timeout(new.queue_type) && keys.remove(CONSUMER_TIMEOUT) {
+        let has_lost_own_timeout =
+            !rules.has_consumer_timeout(new.queue_type) && keys.remove(CONSUMER_TIMEOUT);
+        let has_lost_timeout_of_node = new.queue_type == QueueType::Classic
+            && old_rules.times_out_classic_consumers()
+            && !rules.times_out_classic_consumers();
+        if has_lost_own_timeout || has_lost_timeout_of_node {
+            let before = match has_lost_own_timeout {
+                true => describe(old, CONSUMER_TIMEOUT),
+                false => {
+                    "requeued after the node's consumer_timeout, by default 30 minutes".to_owned()
+                }
+            };
             let text = Text {
                 when: "Holding a message without acking it".to_owned(),
-                before: describe(old, CONSUMER_TIMEOUT),
+                before,
                 now: "the consumer holds it for as long as it is connected".to_owned(),
             };
             self.findings

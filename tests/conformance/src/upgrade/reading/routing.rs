@@ -1,35 +1,51 @@
-//! Which queues the exchanges and bindings of an export take a message to.
+//! Which queues the exchanges and bindings of an export take a message to (`rabbit_exchange`).
 
-use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
+use std::ptr;
 
-use amqp_broker::{Export, ExportedBinding};
-use amqp_codec::routing::topic_matches;
+use amqp_broker::{Export, ExportedBinding, ExportedPolicy};
 
+use super::keys::{Key, KeyIndex, OutOfSteps, Steps, has_wildcard};
 use crate::upgrade::rules::choose_for_exchange;
+use crate::upgrade::side::Sides;
 
-/// How many exchanges and bindings a router looks at, until its steps are renewed.
-const STEPS_MAX: usize = 20_000_000;
+/// How many exchanges, words and bindings a router looks at, until its steps are renewed. Unit
+/// tests reach their limit sooner.
+const STEPS_MAX: usize = if cfg!(test) { 500_000 } else { 20_000_000 };
 const ALTERNATE: &str = "alternate-exchange";
+/// Each virtual host has these exchanges, which an export leaves out.
+const BUILT_IN: [(&str, Kind); 7] = [
+    ("", Kind::Direct),
+    ("amq.direct", Kind::Direct),
+    ("amq.fanout", Kind::Fanout),
+    ("amq.headers", Kind::Other),
+    ("amq.match", Kind::Other),
+    ("amq.rabbitmq.trace", Kind::Topic),
+    ("amq.topic", Kind::Topic),
+];
 
 /// A virtual host, and the name of a queue or an exchange in it.
 pub(super) type Id<'e> = (&'e str, &'e str);
 
-/// What we know of a message's routing key.
+/// Why we cannot tell what becomes of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Key<'k> {
-    Exact(&'k str),
-    /// Any key that matches this topic pattern.
-    Matching(&'k str),
+pub(super) enum Doubt {
+    /// That depends on its key, or on its headers or a plugin.
+    SomeMessages,
+    UndecidedAlternate,
+    MissingQueue,
+    TooLong,
+    OutOfSteps,
 }
 
 #[derive(Default)]
 pub(super) struct Routed<'e> {
     /// The queues that can get the message. The export need not have them.
     pub(super) queues: BTreeSet<&'e str>,
-    /// Whether the export leaves open that no queue gets the message.
-    pub(super) is_uncertain: bool,
+    /// Why the export leaves open whether a queue gets the message.
+    pub(super) doubt: Option<Doubt>,
+    /// Whether some of `queues` get only a part of such messages.
+    pub(super) is_partial: bool,
     /// Whether an exchange on the way decides by more than the key, so that some of `queues` may
     /// never get such a message.
     pub(super) is_guess: bool,
@@ -39,18 +55,18 @@ pub(super) struct Router<'e> {
     exchanges: BTreeMap<Id<'e>, Exchange<'e>>,
     /// Each queue, with the keys by which its bindings let messages in.
     queues: BTreeMap<Id<'e>, BTreeSet<Key<'e>>>,
-    steps_left: Cell<usize>,
+    /// The names of the queues of each virtual host, and an index of their positions.
+    names: BTreeMap<&'e str, (Vec<&'e str>, KeyIndex<'e>)>,
+    steps: Steps,
 }
 
 #[derive(Default)]
 struct Exchange<'e> {
     kind: Kind,
-    alternate: Option<&'e str>,
-    binding_count: usize,
-    /// The bindings that match one routing key.
-    by_key: BTreeMap<&'e str, Vec<&'e ExportedBinding>>,
-    /// All other bindings, each with the topic pattern of the keys that it can match.
-    by_pattern: Vec<(&'e str, &'e ExportedBinding)>,
+    alternate: Alternate<'e>,
+    bindings: Vec<&'e ExportedBinding>,
+    /// The positions in `bindings`.
+    index: KeyIndex<'e>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -63,34 +79,45 @@ enum Kind {
     Other,
 }
 
-impl<'e> Router<'e> {
-    pub(super) fn new(export: &'e Export) -> Self {
-        let mut exchanges = BTreeMap::<_, Exchange<'_>>::new();
-        for exported in &export.exchanges {
-            let declaration = &exported.declaration;
-            let name = declaration.exchange.as_str().unwrap_or_default();
-            let exchange = Exchange {
-                kind: Kind::named(declaration.kind.as_str().unwrap_or_default()),
-                alternate: declaration.arguments.get_str(ALTERNATE),
-                ..Exchange::default()
-            };
-            exchanges.insert((&*exported.virtual_host, name), exchange);
-        }
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Alternate<'e> {
+    #[default]
+    None,
+    Named(&'e str),
+    /// The policies that the exchange may have disagree.
+    Undecided,
+}
 
+impl<'e> Router<'e> {
+    pub(super) fn new(export: &'e Export, sides: &Sides) -> Self {
         let mut queues = BTreeMap::<_, BTreeSet<_>>::new();
+        let mut names = BTreeMap::<_, (Vec<_>, KeyIndex<'_>)>::new();
         for queue in &export.queues {
             let name = queue.declaration.queue.as_str().unwrap_or_default();
             queues.entry((&*queue.virtual_host, name)).or_default();
+
+            let (names, index) = names.entry(&*queue.virtual_host).or_default();
+            index.insert(Key::Exact(name), names.len());
+            names.push(name);
+        }
+
+        let mut exchanges = BTreeMap::new();
+        for host in names.keys() {
+            exchanges.extend(BUILT_IN.map(|(name, kind)| ((*host, name), Exchange::new(kind))));
+        }
+        for exported in &export.exchanges {
+            let declaration = &exported.declaration;
+            let name = declaration.exchange.as_str().unwrap_or_default();
+            let kind = Kind::named(declaration.kind.as_str().unwrap_or_default());
+            let mut exchange = Exchange::new(kind);
+            exchange.alternate = Alternate::named(declaration.arguments.get_str(ALTERNATE));
+            exchanges.insert((&*exported.virtual_host, name), exchange);
         }
 
         for binding in &export.bindings {
             let host = &*binding.virtual_host;
-            let built_in = || Exchange {
-                kind: Kind::named(binding.source.strip_prefix("amq.").unwrap_or_default()),
-                ..Exchange::default()
-            };
-            let source = exchanges.entry((host, &binding.source));
-            let key = source.or_insert_with(built_in).add(binding);
+            let source = exchanges.entry((host, &binding.source)).or_default();
+            let key = source.add(binding);
             let queue = queues.get_mut(&(host, &binding.destination));
             if let Some(keys) = queue.filter(|_| binding.is_to_queue) {
                 keys.insert(key);
@@ -99,74 +126,114 @@ impl<'e> Router<'e> {
 
         let mut policies = export.policies.iter();
         if policies.any(|policy| policy.definition.contains_key(ALTERNATE)) {
-            for ((host, name), exchange) in &mut exchanges {
-                let policy =
-                    choose_for_exchange(export.policies_matching(host, name).matching).pop();
-                let of_policy = policy.and_then(|policy| policy.definition.get_str(ALTERNATE));
-                exchange.alternate = exchange.alternate.or(of_policy);
+            for (id, exchange) in &mut exchanges {
+                if exchange.alternate == Alternate::None {
+                    exchange.alternate = Alternate::by_policy(export, sides, *id);
+                }
             }
         }
         Self {
             exchanges,
             queues,
-            steps_left: Cell::new(STEPS_MAX),
+            names,
+            steps: Steps::default(),
         }
     }
 
-    /// The keys of the messages in a queue. Without a binding, they come by the default exchange.
-    pub(super) fn keys_in(&self, queue: Id<'e>) -> Vec<Key<'e>> {
-        match self.queues.get(&queue).filter(|keys| !keys.is_empty()) {
-            Some(keys) => keys.iter().copied().collect(),
-            None => vec![Key::Exact(queue.1)],
-        }
+    pub(super) fn renew_steps(&self) {
+        self.steps.set(STEPS_MAX);
     }
 
-    pub(super) fn route<'r>(&'r self, (host, name): Id<'r>, key: Key<'r>) -> Routed<'r> {
+    /// The keys that publishers use for a queue. Without a binding, they take the default exchange.
+    pub(super) fn published_keys(&self, queue: Id<'e>) -> BTreeSet<Key<'e>> {
+        let keys = self.queues.get(&queue).filter(|keys| !keys.is_empty());
+        keys.cloned()
+            .unwrap_or_else(|| BTreeSet::from([Key::Exact(queue.1)]))
+    }
+
+    /// The queues whose name is such a key. Without steps, there are none, and each later route is
+    /// in doubt.
+    pub(super) fn queues_named(&self, host: &str, key: Key<'_>) -> Vec<&'e str> {
+        let Some((names, index)) = self.names.get(host) else {
+            return Vec::new();
+        };
+        let found = index.find(key, &self.steps).unwrap_or_default();
+        found.into_iter().map(|position| names[position]).collect()
+    }
+
+    pub(super) fn route<'r>(&'r self, exchange: Id<'r>, key: Key<'r>) -> Routed<'r> {
+        let routed = self.steps.spend(1).and_then(|()| match exchange {
+            (host, "") => Ok(self.by_name(host, key)),
+            _ => self.by_bindings(exchange, key),
+        });
+        routed.unwrap_or_else(|OutOfSteps| Routed {
+            doubt: Some(Doubt::OutOfSteps),
+            ..Routed::default()
+        })
+    }
+
+    /// The default exchange does this only as the first exchange of a route. As an alternate
+    /// exchange, it is one without bindings.
+    fn by_name<'r>(&self, host: &str, key: Key<'r>) -> Routed<'r> {
         let mut routed = Routed::default();
-        let mut seen = BTreeSet::from([name]);
-        let mut pending = vec![name];
-        while let Some(name) = pending.pop() {
-            let exchange = self.exchanges.get(&(host, name));
-            if !self.spend(1 + exchange.map_or(0, |exchange| exchange.cost(key))) {
-                routed.is_uncertain = true;
-                break;
+        match key {
+            Key::Exact(name) if self.queues.contains_key(&(host, name)) => {
+                routed.queues.insert(name);
             }
-
-            match key {
-                _ if !name.is_empty() => {}
-                Key::Exact(queue) if !self.queues.contains_key(&(host, queue)) => {}
-                Key::Exact(queue) => _ = routed.queues.insert(queue),
-                Key::Matching(_) => routed.is_uncertain = true,
-            }
-            let Some(exchange) = exchange else { continue };
-
-            let bindings = exchange.bindings_for(key);
-            routed.is_guess |= exchange.kind == Kind::Other && !bindings.is_empty();
-            let is_certain = |binding: &&ExportedBinding| exchange.always_matches(binding, key);
-            if !bindings.iter().any(is_certain) {
-                routed.is_uncertain |= !bindings.is_empty();
-                pending.extend(exchange.alternate.filter(|name| seen.insert(name)));
-            }
-            for binding in bindings {
-                if binding.is_to_queue {
-                    routed.queues.insert(&binding.destination);
-                } else if seen.insert(&binding.destination) {
-                    pending.push(&binding.destination);
-                }
-            }
+            Key::Exact(_) => {}
+            Key::Matching(_) => routed.doubt = Some(Doubt::SomeMessages),
         }
         routed
     }
 
-    pub(super) fn renew_steps(&self) {
-        self.steps_left.set(STEPS_MAX);
-    }
+    fn by_bindings<'r>(
+        &'r self,
+        (host, first): Id<'r>,
+        key: Key<'r>,
+    ) -> Result<Routed<'r>, OutOfSteps> {
+        let mut routed = Routed::default();
+        let mut is_always_routed = false;
+        let mut seen = BTreeSet::new();
+        // An exchange, and whether each message comes to it that no queue has got on the way.
+        let mut pending = vec![(first, true)];
+        while let Some((name, gets_all)) = pending.pop() {
+            self.steps.spend(1)?;
+            let exchange = self.exchanges.get(&(host, name));
+            let Some(exchange) = exchange.filter(|_| seen.insert((name, gets_all))) else {
+                continue;
+            };
 
-    /// Returns whether so many steps were left.
-    fn spend(&self, steps: usize) -> bool {
-        let left = self.steps_left.get().checked_sub(steps);
-        self.steps_left.set(left.unwrap_or(0));
-        left.is_some()
+            let bindings = exchange.bindings_for(key, &self.steps)?;
+            let mut may_match_none = true;
+            for binding in &bindings {
+                let always_matches = exchange.always_matches(binding, key);
+                may_match_none &= !always_matches;
+                routed.is_partial |= !always_matches;
+                routed.is_guess |= exchange.kind == Kind::Other;
+                if binding.is_to_queue {
+                    routed.queues.insert(&binding.destination);
+                    is_always_routed |= gets_all && always_matches;
+                } else {
+                    pending.push((&binding.destination, gets_all && always_matches));
+                }
+            }
+
+            match exchange.alternate {
+                Alternate::Named(alternate) if may_match_none => {
+                    let keeps_matches = bindings.iter().all(|binding| binding.is_to_queue);
+                    pending.push((alternate, gets_all && keeps_matches));
+                }
+                Alternate::Undecided if may_match_none => {
+                    routed.doubt = Some(Doubt::UndecidedAlternate);
+                }
+                Alternate::None | Alternate::Named(_) | Alternate::Undecided => {}
+            }
+        }
+
+        if !is_always_routed && !routed.queues.is_empty() {
+            routed.doubt.get_or_insert(Doubt::SomeMessages);
+        }
+        Ok(routed)
     }
 }
 
@@ -181,88 +248,80 @@ impl Kind {
     }
 }
 
+impl<'e> Alternate<'e> {
+    fn named(name: Option<&'e str>) -> Self {
+        name.map_or(Self::None, Self::Named)
+    }
+
+    fn by_policy(export: &'e Export, sides: &Sides, (host, name): Id<'_>) -> Self {
+        let of = |policy: &'e ExportedPolicy| Self::named(policy.definition.get_str(ALTERNATE));
+        let matches = sides.policies_matching(export, host, name);
+        let tied = choose_for_exchange(matches.matching.clone());
+        let alternate = tied.last().copied().map_or(Self::None, of);
+
+        // An undecided policy can take the place of the chosen one, or leave it to another.
+        let mut decided = matches.matching;
+        decided.retain(|own| !matches.undecided.iter().any(|other| ptr::eq(*own, *other)));
+        let decided = choose_for_exchange(decided);
+        let mut possible = Vec::from_iter(decided.is_empty().then_some(Self::None));
+        for policy in matches.undecided {
+            let rivals = [&decided[..], &[policy]].concat();
+            possible.extend(choose_for_exchange(rivals).into_iter().map(of));
+        }
+        possible.extend(decided.into_iter().map(of));
+
+        match possible.iter().all(|other| *other == alternate) {
+            true => alternate,
+            false => Self::Undecided,
+        }
+    }
+}
+
 impl<'e> Exchange<'e> {
+    fn new(kind: Kind) -> Self {
+        Self {
+            kind,
+            ..Self::default()
+        }
+    }
+
     /// Returns the keys that the binding can match.
     fn add(&mut self, binding: &'e ExportedBinding) -> Key<'e> {
-        let text = &*binding.routing_key;
-        let key = match self.kind {
-            Kind::Topic if has_wildcard(text) => Key::Matching(text),
-            Kind::Direct | Kind::Topic => Key::Exact(text),
-            Kind::Fanout | Kind::Other => Key::Matching("#"),
-        };
-        self.binding_count += 1;
-        match key {
-            Key::Exact(text) => self.by_key.entry(text).or_default().push(binding),
-            Key::Matching(pattern) => self.by_pattern.push((pattern, binding)),
-        }
+        let key = self.key_of(binding);
+        self.index.insert(key, self.bindings.len());
+        self.bindings.push(binding);
         key
     }
 
-    /// The bindings that can match.
-    fn bindings_for(&self, key: Key<'_>) -> Vec<&'e ExportedBinding> {
-        let mut found = Vec::new();
-        match key {
-            Key::Exact(text) => found.extend(self.by_key.get(text).into_iter().flatten()),
-            Key::Matching(pattern) => {
-                // A direct exchange takes a wildcard literally, and nobody publishes with one.
-                let entries = self.by_key.iter().filter(|(text, _)| !has_wildcard(text));
-                let matching = entries.filter(|(text, _)| topic_matches(pattern, text));
-                found.extend(matching.flat_map(|(_, bindings)| bindings));
-            }
+    fn key_of(&self, binding: &'e ExportedBinding) -> Key<'e> {
+        match self.kind {
+            Kind::Direct => Key::Exact(&binding.routing_key),
+            Kind::Topic => Key::of_topic_binding(&binding.routing_key),
+            Kind::Fanout | Kind::Other => Key::Matching("#"),
         }
+    }
 
-        let matching = self.by_pattern.iter().filter(|(pattern, _)| match key {
-            Key::Exact(text) => topic_matches(pattern, text),
-            Key::Matching(other) => may_overlap(pattern, other),
-        });
-        found.extend(matching.map(|(_, binding)| binding));
-        found
+    /// The bindings that can match.
+    fn bindings_for(
+        &self,
+        key: Key<'_>,
+        steps: &Steps,
+    ) -> Result<Vec<&'e ExportedBinding>, OutOfSteps> {
+        let positions = self.index.find(key, steps)?.into_iter();
+        let mut found = Vec::from_iter(positions.map(|position| self.bindings[position]));
+        // A direct exchange takes a wildcard literally, and nobody publishes with one.
+        if self.kind == Kind::Direct && matches!(key, Key::Matching(_)) {
+            found.retain(|binding| !has_wildcard(&binding.routing_key));
+        }
+        Ok(found)
     }
 
     /// Whether a binding that can match does so for each message.
-    fn always_matches(&self, binding: &ExportedBinding, key: Key<'_>) -> bool {
+    fn always_matches(&self, binding: &'e ExportedBinding, key: Key<'_>) -> bool {
         match (self.kind, key) {
             (Kind::Fanout, _) | (Kind::Direct | Kind::Topic, Key::Exact(_)) => true,
-            (Kind::Topic, Key::Matching(pattern)) => {
-                ["#", pattern].contains(&&*binding.routing_key)
-            }
+            (Kind::Topic, Key::Matching(_)) => self.key_of(binding).covers(key),
             (Kind::Direct, Key::Matching(_)) | (Kind::Other, _) => false,
         }
-    }
-
-    /// How many bindings [`bindings_for`](Self::bindings_for) looks at.
-    fn cost(&self, key: Key<'_>) -> usize {
-        match key {
-            Key::Exact(text) => self.by_pattern.len() + self.by_key.get(text).map_or(0, Vec::len),
-            Key::Matching(_) => self.binding_count,
-        }
-    }
-}
-
-fn has_wildcard(key: &str) -> bool {
-    key.split('.').any(|word| word == "*" || word == "#")
-}
-
-/// Whether one key may match both topic patterns, judged by their lengths and by the words
-/// outside their `#`.
-fn may_overlap(one: &str, other: &str) -> bool {
-    fn agree<'w>(pairs: impl Iterator<Item = (&'w str, &'w str)>) -> bool {
-        pairs
-            .take_while(|pair| !matches!(pair, ("#", _) | (_, "#")))
-            .all(|(one, other)| one == other || one == "*" || other == "*")
-    }
-    let [one_words, other_words] = [one, other].map(word_counts);
-    one_words.start() <= other_words.end()
-        && other_words.start() <= one_words.end()
-        && agree(one.split('.').zip(other.split('.')))
-        && agree(one.rsplit('.').zip(other.rsplit('.')))
-}
-
-/// How many words a key can have that matches this topic pattern.
-fn word_counts(pattern: &str) -> RangeInclusive<usize> {
-    let fixed = pattern.split('.').filter(|word| *word != "#").count();
-    match pattern.split('.').any(|word| word == "#") {
-        true => fixed..=usize::MAX,
-        false => fixed..=fixed,
     }
 }

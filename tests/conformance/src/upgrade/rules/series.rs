@@ -39,6 +39,11 @@ impl Series {
         self < Self::V4_3
     }
 
+    /// Whether the node's `consumer_timeout` applies to classic queues (`rabbit_channel`).
+    pub(crate) fn times_out_classic_consumers(self) -> bool {
+        self < Self::V4_3
+    }
+
     /// Whether the failures that a dead letter brings along count towards the delivery limit of its
     /// next queue (`rabbit_fifo`).
     pub(crate) fn limits_inherited_failures(self) -> bool {
@@ -91,6 +96,11 @@ pub(crate) fn is_mirroring_key(key: &str) -> bool {
             | "ha-promote-on-shutdown"
             | "ha-promote-on-failure"
     )
+}
+
+/// Whether each series has this type of exchange without a plugin.
+pub(crate) fn is_standard_exchange_type(name: &str) -> bool {
+    matches!(name, "direct" | "fanout" | "topic" | "headers")
 }
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ impl Series {
     /// A key that we do not know may belong to a plugin, and is not refused.
     pub(crate) fn refused_keys(self, policy: &ExportedPolicy) -> Vec<String> {
         let mut refused = Vec::new();
-        if self >= Self::V4_2 && policy.pattern.len() > PATTERN_BYTES_MAX {
+        if self.refuses_length_of(&policy.pattern) {
             refused.push("pattern".to_owned());
         }
         if !self.knows_apply_to(&policy.apply_to) {
@@ -56,6 +56,11 @@ impl Series {
             }
         }
         refused
+    }
+
+    /// For the pattern of a policy or of a permission.
+    pub(crate) fn refuses_length_of(self, pattern: &str) -> bool {
+        self >= Self::V4_2 && pattern.len() > PATTERN_BYTES_MAX
     }
 
     fn knows_apply_to(self, apply_to: &str) -> bool {

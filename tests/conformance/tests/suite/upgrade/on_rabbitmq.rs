@@ -113,6 +113,172 @@ async fn v4_3_loses_what_the_report_says_and_nothing_after_the_remedies() {
     }
 }
 
+/// Each quorum queue has a route of its own, to the classic queues `dead`, `kept` or `second`.
+fn routes() -> Value {
+    let queue = |name: &str, queue_type: &str, mut arguments: Value| {
+        arguments["x-queue-type"] = queue_type.into();
+        json!({"vhost": "/", "name": name, "durable": true, "auto_delete": false, "arguments": arguments})
+    };
+    let exchange = |name: &str, kind: &str, arguments: Value| json!({"vhost": "/", "name": name, "type": kind, "arguments": arguments});
+    let binding = |source: &str, key: &str, queue: &str| json!({"vhost": "/", "source": source, "routing_key": key, "destination": queue, "destination_type": "queue", "arguments": {}});
+    let policy = |pattern: &str, key: &str| json!({"vhost": "/", "name": key, "pattern": pattern, "definition": {key: "spare"}});
+    let to = |exchange: &str, key: &str| json!({"x-dead-letter-exchange": exchange, "x-dead-letter-routing-key": key});
+
+    let mut wait = to("", "jobs");
+    wait["x-message-ttl"] = 1.into();
+    let mut cycle = to("both", "");
+    cycle["x-dead-letter-strategy"] = "at-least-once".into();
+    cycle["x-overflow"] = "reject-publish".into();
+    json!({
+        "policies": [
+            policy(r"^amq\.direct$", "alternate-exchange"),
+            policy(r"^f\w+$", "dead-letter-exchange"),
+        ],
+        "exchanges": [
+            exchange("failed", "topic", json!({})),
+            exchange("to-default", "direct", json!({"alternate-exchange": ""})),
+            exchange("spare", "fanout", json!({})),
+            exchange("both", "fanout", json!({})),
+        ],
+        "queues": [
+            queue("wait", "classic", wait),
+            queue("jobs", "quorum", json!({"x-dead-letter-exchange": "failed"})),
+            queue("orders", "quorum", json!({"x-dead-letter-exchange": "failed"})),
+            queue("by-default", "quorum", to("to-default", "dead")),
+            queue("by-policy", "quorum", to("amq.direct", "")),
+            queue("cycle", "quorum", cycle),
+            queue("fête", "quorum", json!({})),
+            queue("dead", "classic", json!({})),
+            queue("kept", "classic", json!({})),
+            queue("second", "classic", json!({})),
+        ],
+        "bindings": [
+            binding("amq.topic", "job", "jobs"),
+            binding("failed", "job", "dead"),
+            binding("amq.topic", "order.#", "orders"),
+            binding("failed", "order.*", "dead"),
+            binding("spare", "", "kept"),
+            binding("both", "", "cycle"),
+            binding("both", "", "second"),
+        ],
+    })
+}
+
+#[tokio::test]
+async fn v4_3_drops_on_the_routes_that_fail_the_run_and_on_no_other() {
+    let node = Node::builder(amqp_tests::Version::V4_3).start().await;
+    let old = Broker::start().await.expect("a port");
+    let old = claiming(&old, "3.13.7", "26.2.5").await;
+    let brokers = format!("{old} --with {} --timeout-factor 5", node.uri());
+
+    let checked = check(&brokers, &routes(), "messages:delivery-limit").await;
+    let found = [
+        "unroutable-dead-letters",
+        "undecided-route",
+        "undecided-policy",
+    ]
+    .map(|name| checked.queues(&format!("messages:{name}")));
+    assert_eq!(
+        found,
+        [vec!["by-default", "jobs"], vec!["orders"], vec!["fête"]]
+    );
+    assert!(!checked.kinds().contains(&"messages:stuck-in-cycle"));
+
+    assert_eq!(import(&node, &routes()).await, "ok");
+    let mut client = connect(&node, "/").await;
+    #[rustfmt::skip]
+    let messages = [
+        // The exchange, the key, the queue. The first four messages are dropped.
+        ("", "wait", "jobs"), ("", "by-default", "by-default"), ("amq.topic", "order.a.b", "orders"),
+        ("", "fête", "fête"),
+        ("amq.topic", "job", "jobs"), ("", "by-policy", "by-policy"), ("", "cycle", "cycle"),
+    ];
+    for (exchange, key, queue) in messages {
+        client.publish(CHANNEL, exchange, key, key.as_bytes()).await;
+        client.expect::<basic::Ack>(CHANNEL).await;
+        fail(&mut client, queue, 21).await;
+        assert!(client.get(CHANNEL, queue).await.is_none(), "{queue}");
+    }
+    for (queue, key) in [("dead", "job"), ("kept", "by-policy"), ("second", "cycle")] {
+        until(async || ready(&mut client, queue).await > 0).await;
+        let message = client.get(CHANNEL, queue).await.expect(queue);
+        assert_eq!(&message.body[..], key.as_bytes());
+        assert_eq!(ready(&mut client, queue).await, 0, "{queue}");
+    }
+}
+
+#[tokio::test]
+async fn v4_3_refuses_permissions_and_leaves_a_stuck_consumer_its_messages() {
+    let builder = Node::builder(amqp_tests::Version::V4_3).config("consumer_timeout = 1000");
+    let node = builder.start().await;
+    let old = Broker::start().await.expect("a port");
+    let old = claiming(&old, "3.13.7", "26.2.5").await;
+    let brokers = format!("{old} --with {} --timeout-factor 5", node.uri());
+
+    for list in ["permissions", "topic_permissions"] {
+        for pattern in [r"^[\w-.]+$", &"a".repeat(1025)] {
+            let refused = json!({
+                list: [{"vhost": "/", "user": "guest", "exchange": "amq.topic", "configure": "", "write": "", "read": pattern}],
+                "queues": [{"vhost": "/", "name": "q", "arguments": {"x-queue-type": "classic"}}],
+            });
+            let checked = check(&brokers, &refused, "").await;
+            assert!(checked.kinds().contains(&"answer:permission-pattern"));
+            assert_eq!(checked.queues("queues:consumer-timeout"), ["q"]);
+            let refusal = import(&node, &refused).await;
+            assert!(refusal.contains("invalid_regexp"), "{refusal}");
+        }
+    }
+
+    assert_eq!(import(&node, &routes()).await, "ok");
+    let mut stuck = Vec::new();
+    for queue in ["dead", "jobs"] {
+        let mut client = connect(&node, "/").await;
+        publish(&mut client, queue).await;
+        let consume = basic::Consume {
+            queue: ShortStr::from_static(queue),
+            ..Default::default()
+        };
+        client.send(CHANNEL, consume).await;
+        client.expect::<basic::ConsumeOk>(CHANNEL).await;
+        client.expect::<basic::Deliver>(CHANNEL).await;
+        stuck.push(client);
+    }
+    // The quorum queue frees its message, although the classic queue has waited for longer.
+    let mut client = connect(&node, "/").await;
+    until(async || ready(&mut client, "jobs").await == 1).await;
+    assert_eq!(ready(&mut client, "dead").await, 0);
+}
+
+#[tokio::test]
+async fn v4_3_drops_from_a_new_queue_which_the_accept_file_of_a_sound_export_does_not_cover() {
+    let node = Node::builder(amqp_tests::Version::V4_3).start().await;
+    let options = format!("{} --to quorum --timeout-factor 5", node.uri());
+    let mut definitions = json!({
+        "policies": [{"name": "p", "pattern": "^dead$", "definition": {"delivery-limit": -1}}],
+        "queues": [
+            {"name": "jobs", "arguments": {"x-dead-letter-exchange": "amq.topic"}},
+            {"name": "dead"},
+        ],
+        "bindings": [
+            {"source": "amq.direct", "routing_key": "job.new", "destination": "jobs", "destination_type": "queue"},
+            {"source": "amq.topic", "routing_key": "job.#", "destination": "dead", "destination_type": "queue"},
+        ],
+    });
+    let accepted = "messages:delivery-limit\nanswer\norder\nheader\ndelivery\ncount\nreply-code";
+
+    let sound = check(&options, &definitions, accepted).await;
+    assert_eq!(sound.status, 0, "{}", sound.text);
+    assert!(sound.text.contains("accepted: messages:delivery-limit\n"));
+
+    let queues = definitions["queues"].as_array_mut().expect("a list");
+    queues.push(json!({"name": "new"}));
+    let lossy = check(&options, &definitions, accepted).await;
+    let drop = "messages:delivery-limit-drop";
+    assert_eq!((lossy.status, lossy.kinds()), (1, vec![drop]));
+    assert_eq!(lossy.only(drop, "queues"), &json!(["new"]));
+    assert_eq!(lossy.only(drop, "now"), "dropped after 21 deliveries");
+}
+
 /// Returns `ok`, or the node's refusal.
 async fn import(node: &Node, definitions: &Value) -> String {
     let path = node.directory().join("import.json");
@@ -137,6 +303,17 @@ async fn connect(node: &Node, host: &str) -> RawClient {
 async fn publish(client: &mut RawClient, queue: &str) {
     client.publish(CHANNEL, "", queue, b"m").await;
     client.expect::<basic::Ack>(CHANNEL).await;
+}
+
+async fn ready(client: &mut RawClient, queue: &'static str) -> u32 {
+    let declare = queue::Declare {
+        queue: ShortStr::from_static(queue),
+        passive: true,
+        ..Default::default()
+    };
+    client.send(CHANNEL, declare).await;
+    let declared = client.expect::<queue::DeclareOk>(CHANNEL).await;
+    declared.message_count
 }
 
 /// Gets the message of a queue so many times, and requeues it each time.
