@@ -50,7 +50,6 @@ impl<'e> Reading<'e> {
             return;
         }
 
-        self.ignored_type(queue, name);
         self.default_type(queue, name);
         self.settings(queue, name);
         self.settings_after_import(queue, name);
@@ -77,6 +76,7 @@ impl<'e> Reading<'e> {
         self.undecided_permissions();
         self.unknown_exchange_types();
         self.unjudged_policies();
+        self.policies_of_exchanges();
 
         if self.sides.differ() {
             for policy in &self.export.policies {
@@ -85,7 +85,6 @@ impl<'e> Reading<'e> {
             if self.export.queues.is_empty() {
                 self.policies_without_queues();
             }
-            self.policies_of_exchanges();
             self.delayed_messages();
             self.binding_keys(bindings);
             self.dead_letter_routes();

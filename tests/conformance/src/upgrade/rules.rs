@@ -25,7 +25,7 @@ mod on_rabbitmq;
 
 pub(crate) use latin1::latin1_prefix;
 pub(crate) use pattern_syntax::{Construct, RegexLibrary};
-pub(crate) use policy_choice::{Chosen, choose_for_exchange};
+pub(crate) use policy_choice::{Chosen, applies_to_exchanges, choose_for_exchange};
 pub(crate) use queue_type::QueueType;
 pub(crate) use refusals::Refusals;
 pub(crate) use series::{Series, is_mirroring_key, is_standard_exchange_type};

@@ -78,7 +78,7 @@ async fn check(options: &str, definitions: &Value, accepted: &str) -> Checked {
 }
 
 /// A plugin's queue has no copy, which leaves the scenarios that are played once. Its entry is
-/// `queues:unknown-type`.
+/// `messages:unknown-type`.
 fn no_copies() -> Value {
     json!({"queues": [{"name": "q", "type": "mqtt"}]})
 }
@@ -89,7 +89,7 @@ async fn between(old: Fault, new: Fault, definitions: &Value, options: &str) -> 
     check(
         &format!("amqp://{old} --with amqp://{new} {options}"),
         definitions,
-        "queues:unknown-type",
+        "messages:unknown-type",
     )
     .await
 }
@@ -166,7 +166,7 @@ async fn the_changes_name_the_queues_of_the_export_and_the_broker_never_hears_of
         // These name queues.
         "messages:repeated-nacks", "messages:undeclared-copy", "answer:import-mirroring",
         "answer:x-queue-master-locator", "answer:x-queue-version", "order:priorities",
-        "queues:ignored-type", "queues:consumer-timeout", "header:x-acquired-count",
+        "queues:default-queue-type", "queues:consumer-timeout", "header:x-acquired-count",
         "header:x-delivery-count", "delivery:redelivered", "reply-code:global-prefetch",
         // These concern everybody.
         "answer:frame-max", "answer:durable", "answer:transaction-size", "confirms:direct-reply-to",
@@ -547,7 +547,7 @@ async fn what_could_not_be_judged_fails_the_run_until_it_is_accepted() {
         {"name": "template", "arguments": {"x-queue-type": "${TYPE}"}},
         {"name": "refused", "durable": false, "arguments": {"x-queue-type": "quorum"}},
     ]});
-    let kinds = ["messages:undeclared-copy", "queues:unknown-type"];
+    let kinds = ["messages:unknown-type", "messages:undeclared-copy"];
     let lines = kinds.join("\n");
 
     let (failed, passed) = tokio::join!(
@@ -555,7 +555,7 @@ async fn what_could_not_be_judged_fails_the_run_until_it_is_accepted() {
         check(&options, &definitions, &lines)
     );
     assert_eq!((failed.status, failed.kinds()), (1, kinds.to_vec()));
-    assert_eq!(failed.only(kinds[0], "queues"), &json!(["refused"]));
+    assert_eq!(failed.only(kinds[1], "queues"), &json!(["refused"]));
     assert_eq!(passed.status, 0, "{}", passed.text);
 }
 

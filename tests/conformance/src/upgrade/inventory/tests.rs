@@ -204,10 +204,9 @@ fn each_side_gives_a_queue_its_own_type() {
 
         let found = inventory(&json!({"vhosts": hosts, "queues": [queue]}), sides);
         assert_eq!(copies(&found), types, "{queue}");
-        let expected = match types {
-            ["quorum", "quorum"] => Some("queues:ignored-type q"),
-            [old, new] => (old != new).then_some("queues:default-queue-type q"),
-        };
+        // The copies keep a `type` that no default explains, although an import ignores it.
+        let changes = types[0] != types[1] || types == ["quorum", "quorum"];
+        let expected = changes.then_some("queues:default-queue-type q");
         assert_eq!(names(&found), Vec::from_iter(expected), "{queue}");
     }
 }
@@ -430,9 +429,9 @@ fn the_types_of_plugins_are_named() {
         "queues": [queue("q", "classic"), queue("sensor", "mqtt")],
     });
     let found = inventory(&definitions, upgrade());
-    let unknown_type = "queues:unknown-type sensor";
-    assert_eq!(names(&found), ["answer:x-delayed-message q", unknown_type]);
-    assert!(found.read[0].remedy.contains("guide/delays.md"));
+    let unknown_type = "messages:unknown-type sensor";
+    assert_eq!(names(&found), [unknown_type, "answer:x-delayed-message q"]);
+    assert!(found.read[1].remedy.contains("guide/delays.md"));
     assert_eq!(
         json!(found.left_out),
         json!({

@@ -16,7 +16,7 @@ impl Reading<'_> {
 
         let [old_rules, new_rules] = self.sides.rules();
         let [old_queues, new_queues] = &self.disposals;
-        let router = Router::new(self.export, &self.sides);
+        let router = Router::new(self.export);
         let old = Routes::new(old_queues, &router);
         let new = Routes::new(new_queues, &router);
 
@@ -75,9 +75,6 @@ impl Reading<'_> {
 fn reason(doubt: Doubt) -> String {
     let reason = match doubt {
         Doubt::SomeMessages => "the route depends on the message's key or headers, or on a plugin",
-        Doubt::UndecidedAlternate => {
-            "the policies that an exchange may have disagree on its alternate exchange"
-        }
         Doubt::MissingQueue => "the last queue is not in the export, or has an unknown type",
         Doubt::TooLong => &format!("the route has more than {LENGTH_MAX} queues"),
         Doubt::OutOfSteps => "the search has used up its steps",

@@ -6,35 +6,41 @@ use amqp_broker::ExportedPolicy;
 
 use super::Reading;
 use super::findings::{Finding, Text};
+use super::routing::{ALTERNATE, BUILT_IN};
 use crate::upgrade::names::Names;
-use crate::upgrade::rules::{Series, choose_for_exchange};
+use crate::upgrade::rules::{Series, applies_to_exchanges, choose_for_exchange};
 
 const DELAYED_MESSAGE: &str = "x-delayed-message";
 
 impl Reading<'_> {
-    /// Policies of equal priority matter to an exchange only if one of them changes its routing.
+    /// The choice among policies matters to an exchange only if one of them changes its routing.
     pub(super) fn policies_of_exchanges(&mut self) {
-        let changes_routing = |policy: &&ExportedPolicy| {
-            let mut keys = policy.definition.iter().map(|(key, _)| key.to_string());
-            keys.any(|key| key == "alternate-exchange" || key.starts_with("federation-"))
-        };
+        let export = self.export;
+        let routing = export.policies.iter().filter(changes_routing);
+        let hosts = BTreeSet::from_iter(routing.map(|policy| &*policy.virtual_host));
 
-        if !self
-            .export
-            .policies
+        let exported = export.exchanges.iter().filter_map(|exchange| {
+            let host = hosts.get(&*exchange.virtual_host)?;
+            Some((*host, exchange.declaration.exchange.as_str().ok()?))
+        });
+        let built_in = hosts
             .iter()
-            .any(|policy| changes_routing(&policy))
-        {
-            return;
-        }
-
-        for exchange in &self.export.exchanges {
-            let name = exchange.declaration.exchange.to_string_lossy();
-            let matches = self.export.policies_matching(&exchange.virtual_host, &name);
+            .flat_map(|host| BUILT_IN.map(|(name, _)| (*host, name)));
+        for (host, name) in exported.chain(built_in) {
+            let matches = self.sides.policies_matching(export, host, name);
+            let may_be_rerouted = matches.matching.iter().any(changes_routing);
             let tied = choose_for_exchange(matches.matching);
-            if tied.iter().any(changes_routing) {
+            if tied.iter().any(changes_routing) && self.sides.differ() {
                 self.equal_priority(&tied, None);
             }
+
+            let mut rivals = matches.undecided;
+            rivals.retain(|policy| {
+                applies_to_exchanges(policy)
+                    && tied.iter().all(|own| own.priority <= policy.priority)
+                    && (may_be_rerouted || changes_routing(policy))
+            });
+            self.undecided_policies_of_exchange(&rivals, name);
         }
     }
 
@@ -97,4 +103,9 @@ impl Reading<'_> {
             self.findings.add(Finding::BindingKey, text, None);
         }
     }
+}
+
+fn changes_routing(policy: &&ExportedPolicy) -> bool {
+    let mut keys = policy.definition.iter().map(|(key, _)| key.to_string());
+    keys.any(|key| key == ALTERNATE || key.starts_with("federation-"))
 }

@@ -20,6 +20,7 @@ pub(super) enum Finding {
     UndecidedPolicy,
     UndecidedRoute,
     UnfinishedSearch,
+    UnknownType,
     UnknownValue,
     PoliciesWithoutQueues,
     UndeclaredCopy,
@@ -28,14 +29,10 @@ pub(super) enum Finding {
     KeyRefused(String),
     PatternSyntax,
     PermissionPattern,
-    InvalidPolicy,
     UndecidedPermission,
-    UnknownExchangeType,
     DelayedMessages,
     BindingKey,
     DefaultType,
-    UnknownType,
-    IgnoredType,
     ConsumerTimeout,
 }
 
@@ -67,6 +64,7 @@ impl Finding {
             Self::UndecidedPolicy => named(Class::Messages, "undecided-policy"),
             Self::UndecidedRoute => named(Class::Messages, "undecided-route"),
             Self::UnfinishedSearch => named(Class::Messages, "unfinished-search"),
+            Self::UnknownType => named(Class::Messages, "unknown-type"),
             Self::UnknownValue => named(Class::Messages, "unknown-value"),
             Self::PoliciesWithoutQueues => named(Class::Messages, "policies-without-queues"),
             Self::UndeclaredCopy => named(Class::Messages, "undeclared-copy"),
@@ -74,14 +72,10 @@ impl Finding {
             Self::KeyRefused(key) => named(Class::Answer, &format!("import-{key}")),
             Self::PatternSyntax => named(Class::Answer, "pattern-syntax"),
             Self::PermissionPattern => named(Class::Answer, "permission-pattern"),
-            Self::InvalidPolicy => named(Class::Answer, "invalid-policy"),
             Self::UndecidedPermission => named(Class::Answer, "undecided-permission"),
-            Self::UnknownExchangeType => named(Class::Answer, "unknown-exchange-type"),
             Self::DelayedMessages => named(Class::Answer, "x-delayed-message"),
             Self::BindingKey => named(Class::Answer, "routing"),
             Self::DefaultType => named(Class::Queues, "default-queue-type"),
-            Self::UnknownType => named(Class::Queues, "unknown-type"),
-            Self::IgnoredType => named(Class::Queues, "ignored-type"),
             Self::ConsumerTimeout => named(Class::Queues, "consumer-timeout"),
         }
     }
@@ -109,7 +103,7 @@ impl Finding {
             Self::UnfinishedSearch => {
                 "Not judged: the dead-letter routes that the search had no steps left for"
             }
-            Self::UnknownValue => "Not judged: an argument with an unknown value",
+            Self::UnknownValue => "Not judged: a setting with an unknown value",
             Self::PoliciesWithoutQueues => {
                 "Not judged: what the policies do, because the export has no queues"
             }
@@ -122,18 +116,13 @@ impl Finding {
             Self::PermissionPattern => {
                 "The import of the file is refused for the pattern of a permission"
             }
-            Self::InvalidPolicy => "Not judged: a policy that neither version accepts",
             Self::UndecidedPermission => {
                 "Not judged: whether a permission still matches a name that is not ASCII"
             }
-            Self::UnknownExchangeType => "Not judged: an exchange of an unknown type",
             Self::DelayedMessages => "The plugin for delayed messages no longer runs",
             Self::BindingKey => "A binding with three # in one key is now refused",
             Self::DefaultType => "A queue without x-queue-type gets another type",
             Self::UnknownType => "Not judged: queues of an unknown type",
-            Self::IgnoredType => {
-                "Not judged: queues that an import gives another type than the file says"
-            }
             Self::ConsumerTimeout => "A queue no longer times out a stuck consumer",
         };
         title.to_owned()
@@ -181,11 +170,9 @@ impl Finding {
             ),
             Self::PatternSyntax => "rewrite that part of the pattern before you upgrade",
             Self::PermissionPattern => "rewrite or shorten the pattern before you upgrade",
-            Self::InvalidPolicy => "correct the policy in the export, and check again",
             Self::UndecidedPermission => {
                 "spell out the classes of the pattern, such as [^.] in place of \\w"
             }
-            Self::UnknownExchangeType => "write the real type into the export, and check again",
             Self::DelayedMessages => {
                 "use the delay queues of amqp-client/guide/delays.md, and delete the exchange once \
                  it holds no message; a TTL and a dead letter exchange alone can lose messages"
@@ -198,7 +185,6 @@ impl Finding {
             Self::UnknownType => {
                 "write the real type into the export, or test the queues of a plugin yourself"
             }
-            Self::IgnoredType => "give these queues their type as the argument x-queue-type",
             Self::ConsumerTimeout => {
                 "move these queues to quorum queues, with x-queue-type = quorum, or watch their \
                  unacked messages"

@@ -47,7 +47,7 @@ impl Reading<'_> {
         let exchanges = self.export.exchanges.iter();
         let exchanges = exchanges.map(|own| (&own.virtual_host, &own.declaration.exchange));
         let all = queues.chain(exchanges);
-        let all = all.filter_map(|(host, name)| Some((host.as_str(), name.as_str()?)));
+        let all = all.filter_map(|(host, name)| Some((host.as_str(), name.as_str().ok()?)));
         let non_ascii = BTreeSet::from_iter(all.filter(|(_, name)| !name.is_ascii()));
 
         let example = |permission: &ExportedPermission, pattern| {

@@ -6,22 +6,31 @@ use super::Reading;
 use super::findings::{Finding, Text};
 use crate::upgrade::names;
 use crate::upgrade::rules::{QueueType, Setting, Source};
-use crate::upgrade::side::{ClassicQueues, Effective, Queue};
+use crate::upgrade::side::{ClassicQueues, Effective, Queue, type_argument};
 
 const CONSUMER_TIMEOUT: &str = "consumer-timeout";
 
 impl Reading<'_> {
     pub(super) fn default_type(&mut self, queue: &Queue<'_>, name: &str) {
+        let old = queue.old.queue_type;
         let is_intended = self.sides.classic_queues == ClassicQueues::BecomeQuorumQueues
-            && queue.old.queue_type == QueueType::Classic;
-        if queue.old.queue_type == queue.new.queue_type || is_intended {
+            && old == QueueType::Classic;
+        // The copy keeps a `type` that was written by hand, but an import ignores that key.
+        let is_ignored = old != QueueType::Classic
+            && queue.exported.written_type.is_some()
+            && type_argument(queue.exported).is_none();
+        let now = match is_ignored {
+            true => self.sides.new.imported_type(self.export, queue.exported),
+            false => Ok(queue.new.queue_type),
+        };
+        if now == Ok(old) || is_intended {
             return;
         }
 
         let text = Text {
             when: "Importing the queue, or declaring it anew".to_owned(),
-            before: queue.old.queue_type.name().to_owned(),
-            now: queue.new.queue_type.name().to_owned(),
+            before: old.name().to_owned(),
+            now: now.map_or_else(str::to_owned, |now| now.name().to_owned()),
         };
         self.findings.add(Finding::DefaultType, text, Some(name));
     }

@@ -1,20 +1,18 @@
 //! Which queues the exchanges and bindings of an export take a message to (`rabbit_exchange`).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ptr;
 
-use amqp_broker::{Export, ExportedBinding, ExportedPolicy};
+use amqp_broker::{Export, ExportedBinding};
 
 use super::keys::{Key, KeyIndex, OutOfSteps, Steps, has_wildcard};
 use crate::upgrade::rules::choose_for_exchange;
-use crate::upgrade::side::Sides;
 
 /// How many exchanges, words and bindings a router looks at, until its steps are renewed. Unit
 /// tests reach their limit sooner.
 const STEPS_MAX: usize = if cfg!(test) { 500_000 } else { 20_000_000 };
-const ALTERNATE: &str = "alternate-exchange";
+pub(super) const ALTERNATE: &str = "alternate-exchange";
 /// Each virtual host has these exchanges, which an export leaves out.
-const BUILT_IN: [(&str, Kind); 7] = [
+pub(super) const BUILT_IN: [(&str, Kind); 7] = [
     ("", Kind::Direct),
     ("amq.direct", Kind::Direct),
     ("amq.fanout", Kind::Fanout),
@@ -32,7 +30,6 @@ pub(super) type Id<'e> = (&'e str, &'e str);
 pub(super) enum Doubt {
     /// That depends on its key, or on its headers or a plugin.
     SomeMessages,
-    UndecidedAlternate,
     MissingQueue,
     TooLong,
     OutOfSteps,
@@ -63,14 +60,14 @@ pub(super) struct Router<'e> {
 #[derive(Default)]
 struct Exchange<'e> {
     kind: Kind,
-    alternate: Alternate<'e>,
+    alternate: Option<&'e str>,
     bindings: Vec<&'e ExportedBinding>,
     /// The positions in `bindings`.
     index: KeyIndex<'e>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Kind {
+pub(super) enum Kind {
     Direct,
     Fanout,
     Topic,
@@ -79,17 +76,8 @@ enum Kind {
     Other,
 }
 
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Alternate<'e> {
-    #[default]
-    None,
-    Named(&'e str),
-    /// The policies that the exchange may have disagree.
-    Undecided,
-}
-
 impl<'e> Router<'e> {
-    pub(super) fn new(export: &'e Export, sides: &Sides) -> Self {
+    pub(super) fn new(export: &'e Export) -> Self {
         let mut queues = BTreeMap::<_, BTreeSet<_>>::new();
         let mut names = BTreeMap::<_, (Vec<_>, KeyIndex<'_>)>::new();
         for queue in &export.queues {
@@ -110,7 +98,7 @@ impl<'e> Router<'e> {
             let name = declaration.exchange.as_str().unwrap_or_default();
             let kind = Kind::named(declaration.kind.as_str().unwrap_or_default());
             let mut exchange = Exchange::new(kind);
-            exchange.alternate = Alternate::named(declaration.arguments.get_str(ALTERNATE));
+            exchange.alternate = declaration.arguments.get_str(ALTERNATE);
             exchanges.insert((&*exported.virtual_host, name), exchange);
         }
 
@@ -126,10 +114,12 @@ impl<'e> Router<'e> {
 
         let mut policies = export.policies.iter();
         if policies.any(|policy| policy.definition.contains_key(ALTERNATE)) {
-            for (id, exchange) in &mut exchanges {
-                if exchange.alternate == Alternate::None {
-                    exchange.alternate = Alternate::by_policy(export, sides, *id);
-                }
+            // A policy that is undecided, or has a rival of equal priority, is a finding of its own.
+            for ((host, name), exchange) in &mut exchanges {
+                let policy =
+                    choose_for_exchange(export.policies_matching(host, name).matching).pop();
+                let of_policy = policy.and_then(|policy| policy.definition.get_str(ALTERNATE));
+                exchange.alternate = exchange.alternate.or(of_policy);
             }
         }
         Self {
@@ -218,20 +208,14 @@ impl<'e> Router<'e> {
                 }
             }
 
-            match exchange.alternate {
-                Alternate::Named(alternate) if may_match_none => {
-                    let keeps_matches = bindings.iter().all(|binding| binding.is_to_queue);
-                    pending.push((alternate, gets_all && keeps_matches));
-                }
-                Alternate::Undecided if may_match_none => {
-                    routed.doubt = Some(Doubt::UndecidedAlternate);
-                }
-                Alternate::None | Alternate::Named(_) | Alternate::Undecided => {}
+            if let Some(alternate) = exchange.alternate.filter(|_| may_match_none) {
+                let keeps_matches = bindings.iter().all(|binding| binding.is_to_queue);
+                pending.push((alternate, gets_all && keeps_matches));
             }
         }
 
         if !is_always_routed && !routed.queues.is_empty() {
-            routed.doubt.get_or_insert(Doubt::SomeMessages);
+            routed.doubt = Some(Doubt::SomeMessages);
         }
         Ok(routed)
     }
@@ -244,35 +228,6 @@ impl Kind {
             "fanout" => Self::Fanout,
             "topic" => Self::Topic,
             _ => Self::Other,
-        }
-    }
-}
-
-impl<'e> Alternate<'e> {
-    fn named(name: Option<&'e str>) -> Self {
-        name.map_or(Self::None, Self::Named)
-    }
-
-    fn by_policy(export: &'e Export, sides: &Sides, (host, name): Id<'_>) -> Self {
-        let of = |policy: &'e ExportedPolicy| Self::named(policy.definition.get_str(ALTERNATE));
-        let matches = sides.policies_matching(export, host, name);
-        let tied = choose_for_exchange(matches.matching.clone());
-        let alternate = tied.last().copied().map_or(Self::None, of);
-
-        // An undecided policy can take the place of the chosen one, or leave it to another.
-        let mut decided = matches.matching;
-        decided.retain(|own| !matches.undecided.iter().any(|other| ptr::eq(*own, *other)));
-        let decided = choose_for_exchange(decided);
-        let mut possible = Vec::from_iter(decided.is_empty().then_some(Self::None));
-        for policy in matches.undecided {
-            let rivals = [&decided[..], &[policy]].concat();
-            possible.extend(choose_for_exchange(rivals).into_iter().map(of));
-        }
-        possible.extend(decided.into_iter().map(of));
-
-        match possible.iter().all(|other| *other == alternate) {
-            true => alternate,
-            false => Self::Undecided,
         }
     }
 }

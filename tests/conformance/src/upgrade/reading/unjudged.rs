@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use amqp_broker::ExportedQueue;
+use amqp_broker::{ExportedPolicy, ExportedQueue};
 
 use super::Reading;
 use super::findings::{Finding, Findings, Text};
@@ -11,10 +11,10 @@ use crate::upgrade::argument::Argument;
 use crate::upgrade::change::{Change, Evidence};
 use crate::upgrade::copy;
 use crate::upgrade::names::{self, Names};
-use crate::upgrade::rules::{QueueType, is_mirroring_key, is_standard_exchange_type};
-use crate::upgrade::side::{Queue, type_argument};
+use crate::upgrade::rules::{is_mirroring_key, is_standard_exchange_type};
+use crate::upgrade::side::Queue;
 
-/// A queue is listed under so many undecided policies.
+/// A queue or an exchange is listed under so many undecided policies.
 const UNDECIDED_MAX: usize = 8;
 pub(super) const OTHER_LETTERS: &str =
     "Erlang 27 and older take some bytes outside ASCII for letters, and later versions do not";
@@ -43,36 +43,31 @@ impl Reading<'_> {
     pub(super) fn undecided_policies(&mut self, queue: &Queue<'_>, name: &str) {
         let own_name = queue.exported.declaration.queue.to_string_lossy();
         for policy in queue.undecided.iter().take(UNDECIDED_MAX) {
-            let when = format!(
-                "The {}, with the pattern {}",
-                names::of_policy(policy),
-                policy.pattern
-            );
-            let reason = match self.sides.may_read_as_latin1(&policy.pattern, &own_name) {
-                true => OTHER_LETTERS,
-                false => "the copy was tried without this policy",
-            };
-            let text = Text::unknown(when, reason);
+            let text = self.undecided(policy, &own_name, "the copy was tried without this policy");
             self.findings
                 .add(Finding::UndecidedPolicy, text, Some(name));
         }
     }
 
-    /// Only the key `type` says that this is a quorum queue or a stream.
-    pub(super) fn ignored_type(&mut self, queue: &Queue<'_>, name: &str) {
-        let queue_type = queue.old.queue_type;
-        let is_ignored = queue.exported.written_type.is_some()
-            && type_argument(queue.exported).is_none()
-            && queue_type != QueueType::Classic
-            && queue.new.queue_type == queue_type
-            && self.sides.new.imported_type(self.export, queue.exported) != Ok(queue_type);
-        if is_ignored {
-            let when = format!("Importing a queue whose `type` is {}", queue_type.name());
-            let text = Text::unknown(
-                when,
-                "the copy has this type, but an import ignores the key",
-            );
-            self.findings.add(Finding::IgnoredType, text, Some(name));
+    pub(super) fn undecided_policies_of_exchange(
+        &mut self,
+        policies: &[&ExportedPolicy],
+        name: &str,
+    ) {
+        for policy in policies.iter().take(UNDECIDED_MAX) {
+            let mut text = self.undecided(policy, name, "routes were followed without this policy");
+            text.when += &format!(", for the exchange \"{name}\"");
+            self.findings.add(Finding::UndecidedPolicy, text, None);
+        }
+    }
+
+    /// `consequence` is what we have done if our matcher has no result.
+    fn undecided(&self, policy: &ExportedPolicy, name: &str, consequence: &str) -> Text {
+        let label = names::of_policy(policy);
+        let when = format!("The {label}, with the pattern {}", policy.pattern);
+        match self.sides.may_read_as_latin1(&policy.pattern, name) {
+            true => Text::unknown(when, OTHER_LETTERS),
+            false => Text::unknown(when, consequence),
         }
     }
 
@@ -85,7 +80,7 @@ impl Reading<'_> {
                 let name = names.of(&exchange.declaration.exchange, &exchange.virtual_host);
                 let when = format!("The exchange {name}, of the type {kind}");
                 let text = Text::unknown(when, "RabbitMQ has no such type");
-                self.findings.add(Finding::UnknownExchangeType, text, None);
+                self.findings.add(Finding::UnknownValue, text, None);
             }
         }
     }
@@ -106,7 +101,7 @@ impl Reading<'_> {
             if !invalid.is_empty() {
                 let reason = format!("both versions refuse its {}", invalid.join(", "));
                 let text = Text::unknown(when(), &reason);
-                self.findings.add(Finding::InvalidPolicy, text, None);
+                self.findings.add(Finding::UnknownValue, text, None);
             }
         }
     }

@@ -9,7 +9,9 @@ const CLASSES: [&str; 5] = [r"\w", r"\W", r"\b", r"\B", "[:"];
 pub(crate) fn latin1_prefix(pattern: &str) -> Option<String> {
     let mut parts = pattern.split(r"\\");
     let has_class = parts.any(|part| CLASSES.iter().any(|class| part.contains(class)));
-    let folds_case = pattern.contains("(?i") && (!pattern.is_ascii() || pattern.contains(r"\x"));
+    let has_high_byte =
+        !pattern.is_ascii() || [r"\x", r"\3"].iter().any(|code| pattern.contains(code));
+    let folds_case = pattern.contains("(?i") && has_high_byte;
     (has_class || folds_case).then(|| literal_prefix(pattern))
 }
 

@@ -40,10 +40,12 @@ impl Series {
 /// Of the policies that match the name of an exchange, those that apply to it and share the highest
 /// priority.
 pub(crate) fn choose_for_exchange(mut matching: Vec<&ExportedPolicy>) -> Vec<&ExportedPolicy> {
-    matching.retain(|policy| {
-        !policy.is_operator_policy && matches!(&*policy.apply_to, "all" | "exchanges")
-    });
+    matching.retain(|policy| applies_to_exchanges(policy));
     of_highest_priority(matching)
+}
+
+pub(crate) fn applies_to_exchanges(policy: &ExportedPolicy) -> bool {
+    !policy.is_operator_policy && matches!(&*policy.apply_to, "all" | "exchanges")
 }
 
 fn of_highest_priority(mut policies: Vec<&ExportedPolicy>) -> Vec<&ExportedPolicy> {

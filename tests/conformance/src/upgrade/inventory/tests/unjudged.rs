@@ -22,13 +22,13 @@ fn a_part_that_cannot_be_read_has_a_name_even_if_the_brokers_are_alike() {
 
     #[rustfmt::skip]
     let rows: [(_, &[_]); 8] = [
-        (with_argument("x-queue-type"), &["queues:unknown-type q"]),
+        (with_argument("x-queue-type"), &["messages:unknown-type q"]),
         (json!({"vhosts": [{"name": "/", "metadata": {"default_queue_type": "${TYPE}"}}], "queues": plain}),
-            &["queues:unknown-type q"]),
-        (json!({"exchanges": [{"name": "x", "type": "${TYPE}"}], "queues": plain}), &["answer:unknown-exchange-type"]),
+            &["messages:unknown-type q"]),
+        (json!({"exchanges": [{"name": "x", "type": "${TYPE}"}], "queues": plain}), &["messages:unknown-value"]),
         (with_argument("x-max-length"), &["messages:unknown-value q"]),
         (json!({"policies": [policy("p", "", 0, json!({"max-length": "${MAX}"}))], "queues": plain}),
-            &["answer:invalid-policy"]),
+            &["messages:unknown-value"]),
         (json!({"policies": [policy("p", "", 0, json!({"max-length": 1}))]}), &["messages:policies-without-queues"]),
         // The command never tries plugins.
         (with_argument("x-plugin"), &[]),
@@ -74,6 +74,30 @@ fn a_class_of_letters_is_undecided_for_a_name_that_is_not_ascii() {
         // The copy follows the policy, but the permissions only have to stay as they are.
         assert_eq!(judged(Pcre, Pcre), Vec::from_iter(of_policy), "{pattern}");
         assert_eq!(judged(Pcre2, Pcre2), [""; 0], "{pattern}");
+    }
+}
+
+#[test]
+fn a_policy_that_may_change_the_routing_of_an_exchange_is_undecided() {
+    let alternate = json!({"alternate-exchange": "spare"});
+    let of_letters = |definition: &Value| policy("letters", r"^f\w+$", 1, definition.clone());
+    let of_all = |priority| policy("all", "", priority, alternate.clone());
+    let limit = json!({"max-length": 1});
+
+    for (policies, is_undecided) in [
+        (json!([of_letters(&alternate)]), true),
+        (json!([of_letters(&limit)]), false),
+        (json!([of_letters(&limit), of_all(0)]), true),
+        (json!([of_letters(&alternate), of_all(2)]), false),
+    ] {
+        let definitions = json!({
+            "policies": policies,
+            "exchanges": [{"name": "fête", "type": "direct"}],
+            "queues": [queue("q", "classic")],
+        });
+        let found = inventory(&definitions, on_libraries(Pcre, Pcre2));
+        let expected = is_undecided.then_some("messages:undecided-policy");
+        assert_eq!(names(&found), Vec::from_iter(expected), "{definitions}");
     }
 }
 
