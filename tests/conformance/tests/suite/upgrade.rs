@@ -628,6 +628,30 @@ async fn a_bad_export_is_refused_before_any_connection() {
     }
 }
 
+#[tokio::test]
+async fn no_error_shows_a_password_or_the_content_of_a_file() {
+    let broker = Broker::start().await.expect("a port");
+    let url = format!("amqp://app:xyzzy@{}", broker.address());
+    let user = json!({"users": [{"name": "app", "password_hash": ["xyzzy"]}]});
+    let permission =
+        json!({"topic_permissions": [{"user": "app", "exchange": "x", "read": ["xyzzy"]}]});
+
+    for (options, definitions, accepted, status) in [
+        (url.clone(), json!("xyzzy"), "", 2),
+        (url.clone(), user, "", 2),
+        (url.clone(), permission, "", 2),
+        (url.clone(), no_copies(), "password = xyzzy", 2),
+        (format!("{url} --like {url}"), no_copies(), "", 2),
+        (format!("{url} --accept {url}"), no_copies(), "", 2),
+        (format!("{url} {url}"), no_copies(), "", 2),
+        (format!("{} --with {url}", broker.url()), no_copies(), "", 3),
+    ] {
+        let checked = check(&options, &definitions, accepted).await;
+        assert_eq!(checked.status, status, "{}", checked.text);
+        assert!(!checked.text.contains("xyzzy"), "{}", checked.text);
+    }
+}
+
 /// Returns the names of the quorum queues that are declared, and "-NAME" for each deletion.
 async fn quorum_queues_of(options: &str) -> Vec<String> {
     let log = Arc::new(Mutex::new(Vec::new()));
