@@ -11,7 +11,7 @@ use super::exported_permission::ExportedPermission;
 use super::exported_policy::ExportedPolicy;
 use super::{Definitions, DefinitionsError, Item, MatchingWork, Step, read};
 
-/// The topology, the policies and the permissions of a definitions file. It has no password or hash.
+/// The topology, policies and permissions of a definitions file. It has no password or hash.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Export {

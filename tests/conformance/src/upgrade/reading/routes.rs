@@ -124,7 +124,7 @@ impl<'q> Contents<'q> {
                 continue;
             };
 
-            // Where we know too little of a message, the binding that lets it in stands for its key.
+            // If we know too little of a message, the binding that lets it in stands for its key.
             match key {
                 Key::Exact(_) => {
                     let routed = router.route((host, exchange), key);
@@ -223,8 +223,8 @@ impl<'q> Search<'_, 'q> {
         self.is_guess = was_guess;
     }
 
-    /// At-least-once holds a message whose targets all close a cycle. It lets go of one that another
-    /// queue takes (`rabbit_fifo_dlx_worker`).
+    /// At-least-once holds a message whose targets all close a cycle. It lets go of one that
+    /// another queue takes (`rabbit_fifo_dlx_worker`).
     fn hold(&mut self, routed: &Routed<'_>, has_exit: bool) {
         if has_exit && !routed.is_partial {
             return;

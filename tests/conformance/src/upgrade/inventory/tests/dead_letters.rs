@@ -289,14 +289,17 @@ fn many_queues(count: usize, patterns: [&str; 2]) -> Value {
 /// To look at each binding for each queue would use up the steps.
 #[test]
 fn the_steps_of_the_search_grow_with_the_size_of_the_export() {
-    const COUNT: usize = 800;
-    for patterns in [["N.#", "N.#"], ["a.#.N", "a.#.N"], ["*.N.*", "*.N.#"]] {
-        let found = inventory(&many_queues(COUNT, patterns), upgrade());
+    for (count, patterns) in [
+        (5000, ["N.#", "N.#"]),
+        (800, ["a.#.N", "a.#.N"]),
+        (800, ["*.N.*", "*.N.#"]),
+    ] {
+        let found = inventory(&many_queues(count, patterns), upgrade());
         let [change] = &found.read[..] else {
             panic!("{patterns:?}: {} changes", found.read.len());
         };
         assert_eq!(change.kind.to_string(), "messages:dead-letter-cycle");
-        assert_eq!(change.cases.len(), COUNT, "{patterns:?}");
+        assert_eq!(change.cases.len(), count, "{patterns:?}");
     }
 }
 
