@@ -114,7 +114,7 @@ impl<'e> Router<'e> {
 
         let mut policies = export.policies.iter();
         if policies.any(|policy| policy.definition.contains_key(ALTERNATE)) {
-            // A policy that is undecided, or has a rival of equal priority, is a finding of its own.
+            // An undecided policy, or one with a rival of equal priority, is a finding of its own.
             for ((host, name), exchange) in &mut exchanges {
                 let policy =
                     choose_for_exchange(export.policies_matching(host, name).matching).pop();
