@@ -6,40 +6,31 @@ use super::Reading;
 use super::findings::{Finding, Text};
 use crate::upgrade::names;
 use crate::upgrade::rules::{QueueType, Setting, Source};
-use crate::upgrade::side::{ClassicQueues, Effective, Queue};
+use crate::upgrade::side::{ClassicQueues, Effective, Queue, type_argument};
 
 const CONSUMER_TIMEOUT: &str = "consumer-timeout";
-/// A queue is listed under so many undecided policies.
-const UNDECIDED_MAX: usize = 8;
 
 impl Reading<'_> {
-    pub(super) fn undecided_policies(&mut self, queue: &Queue<'_>, name: &str) {
-        for policy in queue.undecided.iter().take(UNDECIDED_MAX) {
-            let text = Text {
-                when: format!(
-                    "The {}, with the pattern {}",
-                    names::of_policy(policy),
-                    policy.pattern
-                ),
-                before: "unknown".to_owned(),
-                now: "unknown; the copy was tried without this policy".to_owned(),
-            };
-            self.findings
-                .add(Finding::UndecidedPolicy, text, Some(name));
-        }
-    }
-
     pub(super) fn default_type(&mut self, queue: &Queue<'_>, name: &str) {
+        let old = queue.old.queue_type;
         let is_intended = self.sides.classic_queues == ClassicQueues::BecomeQuorumQueues
-            && queue.old.queue_type == QueueType::Classic;
-        if queue.old.queue_type == queue.new.queue_type || is_intended {
+            && old == QueueType::Classic;
+        // The copy keeps a `type` that was written by hand, but an import ignores that key.
+        let is_ignored = old != QueueType::Classic
+            && queue.exported.written_type.is_some()
+            && type_argument(queue.exported).is_none();
+        let now = match is_ignored {
+            true => self.sides.new.imported_type(self.export, queue.exported),
+            false => Ok(queue.new.queue_type),
+        };
+        if now == Ok(old) || is_intended {
             return;
         }
 
         let text = Text {
             when: "Importing the queue, or declaring it anew".to_owned(),
-            before: queue.old.queue_type.name().to_owned(),
-            now: queue.new.queue_type.name().to_owned(),
+            before: old.name().to_owned(),
+            now: now.map_or_else(str::to_owned, |now| now.name().to_owned()),
         };
         self.findings.add(Finding::DefaultType, text, Some(name));
     }
@@ -60,10 +51,21 @@ impl Reading<'_> {
         {
             keys.remove("delivery-limit");
         }
-        if !rules.has_consumer_timeout(new.queue_type) && keys.remove(CONSUMER_TIMEOUT) {
+        let has_lost_own_timeout =
+            !rules.has_consumer_timeout(new.queue_type) && keys.remove(CONSUMER_TIMEOUT);
+        let has_lost_timeout_of_node = new.queue_type == QueueType::Classic
+            && old_rules.times_out_classic_consumers()
+            && !rules.times_out_classic_consumers();
+        if has_lost_own_timeout || has_lost_timeout_of_node {
+            let before = match has_lost_own_timeout {
+                true => describe(old, CONSUMER_TIMEOUT),
+                false => {
+                    "requeued after the node's consumer_timeout, by default 30 minutes".to_owned()
+                }
+            };
             let text = Text {
                 when: "Holding a message without acking it".to_owned(),
-                before: describe(old, CONSUMER_TIMEOUT),
+                before,
                 now: "the consumer holds it for as long as it is connected".to_owned(),
             };
             self.findings
