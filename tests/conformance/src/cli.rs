@@ -35,9 +35,11 @@ use crate::input;
 use crate::preflight::{Unfit, preflight};
 use crate::report::{self, CheckResult, Report};
 use crate::runner::{self, BROKER_GONE, Options, UNDER_WAY};
+use crate::secrets;
 use crate::target::{Target, TargetError, Unusable};
 
 use common::{Common, Plan, interrupt, prepare_files, write_files};
+use files::{file, no_url};
 use progress::Progress;
 
 /// The environment variable with the password for a URL that has none.
@@ -56,6 +58,21 @@ pub struct Arguments {
     command: Option<Command>,
     #[command(flatten)]
     run: RunArguments,
+}
+
+impl Arguments {
+    /// The arguments of this process. If they are wrong, it exits with an error that shows no
+    /// password, whereas that of [`Parser::parse`] quotes a URL in the wrong place.
+    pub fn of_process() -> Self {
+        Self::try_parse().unwrap_or_else(|error| {
+            let masked = std::env::args_os().map(|word| secrets::masked(&word.to_string_lossy()));
+            let unquoted = clap::Error::new(error.kind());
+            Self::try_parse_from(masked)
+                .err()
+                .unwrap_or(unquoted)
+                .exit()
+        })
+    }
 }
 
 #[derive(Debug, Subcommand)]
@@ -80,32 +97,33 @@ enum Command {
     /// (docs/comparing-brokers.md).
     ///
     /// Exit status: 0 if there is no difference, or only accepted ones; 1 if there is another, if
-    /// --require-same-features is not met, if nothing was compared, or if the run was interrupted;
+    /// only one broker has a feature, if nothing was compared, or if the run was interrupted;
     /// 2 for wrong arguments and files; 3 if there is no broker, or it refuses the login, has an
     /// alarm, reaches a limit, went away or stopped serving.
     Compare(Box<compare::CompareArguments>),
     /// Makes one HTML page of several results: brokers by checks.
     Matrix {
         /// What `--json` has written, up to 128 MiB each.
-        #[arg(required = true)]
+        #[arg(required = true, value_parser = file())]
         results: Vec<PathBuf>,
         /// The page.
-        #[arg(short, long, value_name = "FILE", default_value = "matrix.html")]
+        #[arg(short, long, value_name = "FILE", default_value = "matrix.html", value_parser = file())]
         output: PathBuf,
     },
     /// Makes a first profile of a broker from a result: what it does not pass, to be gone through by a person. If
     /// the run had a profile, its reasons are kept.
     Profile {
         /// What `--json` has written, up to 128 MiB.
+        #[arg(value_parser = file())]
         result: PathBuf,
         /// The profile; printed where none is named.
-        #[arg(short, long, value_name = "FILE")]
+        #[arg(short, long, value_name = "FILE", value_parser = file())]
         output: Option<PathBuf>,
     },
     /// Describes all checks, as markdown.
     Document {
         /// The document; printed where none is named.
-        #[arg(short, long, value_name = "FILE")]
+        #[arg(short, long, value_name = "FILE", value_parser = file())]
         output: Option<PathBuf>,
     },
 }
@@ -136,7 +154,7 @@ struct RunArguments {
     hurt: bool,
     /// A program that does to the broker what no client can, for checks that hurt: run with `raise-alarm`, `clear-alarm`
     /// or `close-connections`, and the virtual host.
-    #[arg(long, value_name = "PROGRAM")]
+    #[arg(long, value_name = "PROGRAM", value_parser = no_url)]
     control: Option<String>,
     /// Starts the broker again, run by the shell when the broker went down or stopped serving. Then the checks that were
     /// under way run again one by one, and the one that did it is named. COMMAND has to end a broker that still runs and
@@ -176,7 +194,8 @@ impl Complaint {
 
     /// What cannot be done with a file.
     fn file(path: &Path, error: impl std::fmt::Display) -> Self {
-        Self::usage(format_args!("{}: {error}", path.display()))
+        let path = secrets::masked(&path.to_string_lossy());
+        Self::usage(format_args!("{path}: {error}"))
     }
 
     fn new(status: u8, text: impl std::fmt::Display) -> Self {
@@ -320,8 +339,11 @@ fn read(path: &Path) -> Result<Stored<Report>, Complaint> {
     let text: String =
         input::read(path, RESULT_MAX_MIB).map_err(|error| Complaint::file(path, error))?;
     Stored::parse(&text).map_err(|error| {
-        let error = format!("not a report that --json has written: {error}");
-        Complaint::file(path, error)
+        let error = secrets::json_error(&error);
+        Complaint::file(
+            path,
+            format!("not a report that --json has written: {error}"),
+        )
     })
 }
 

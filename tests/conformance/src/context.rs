@@ -10,6 +10,7 @@ use crate::connection::{Connection, Login};
 use crate::control::Control;
 use crate::event::Event;
 use crate::failure::Failure;
+use crate::forwarding::Overrides;
 use crate::record::{Leftover, Record};
 use crate::size::Size;
 use crate::target::Target;
@@ -63,6 +64,12 @@ impl Context {
             may_hurt: false,
             size: Size::Small,
         }
+    }
+
+    /// Its declarations get [`Overrides`], whose exchange has a name that begins with `prefix`.
+    pub(crate) fn without_forwarding(self, prefix: &str) -> Self {
+        self.record.overrides.get_or_init(|| Overrides::new(prefix));
+        self
     }
 
     pub(crate) fn hurting(self, may_hurt: bool) -> Self {

@@ -9,8 +9,6 @@ pub(crate) const LATEST: u32 = 10;
 pub(crate) const LAST_UNNAMED: u32 = 2;
 /// The first edition that tries an extension which the broker does not announce.
 pub(crate) const TRIES_EXTENSIONS: u32 = 3;
-/// The first edition in which a lost message fails a check of any level.
-pub(crate) const COUNTS_LOSSES: u32 = 6;
 
 /// A change to existing checks. What an older profile says about them may be out of date.
 #[derive(Debug, Clone, Copy)]

@@ -1,4 +1,5 @@
-//! Finds out whether queues have limits that their declaration did not ask for.
+//! Finds out whether queues have limits or other settings that their declaration did not ask
+//! for.
 //!
 //! No frame shows an operator's policy, so this tries queues out. A broker that loses messages by a
 //! fault must not get this excuse: only a loss that repeats exactly as a limit would counts.
@@ -76,6 +77,40 @@ pub(crate) async fn limits(
     // A broker that cannot do all this has shown no further limit. Its faults are the run's subject.
     let _ = timeout(context.scaled(DEADLINE), trying).await;
     found
+}
+
+/// The routing key of a dead letter that was published with the key `name`. Leaves a queue and an
+/// exchange of that name behind.
+pub(crate) async fn dead_letter_key(
+    connection: &mut Connection,
+    name: &ShortStr<'static>,
+    queue_type: &str,
+) -> Result<ShortStr<'static>, Failure> {
+    let dead = ShortStr::try_from(format!("{name}.dead"))?;
+    connection.declare_exchange(1, name, "fanout").await?;
+    connection.declare_queue(1, &dead).await?;
+    connection.bind_queue(1, &dead, name, "").await?;
+    let declare = queue::Declare {
+        queue: name.clone(),
+        durable: true,
+        arguments: table! { "x-queue-type" => queue_type, "x-dead-letter-exchange" => name.clone() },
+        ..Default::default()
+    };
+    connection.call::<queue::DeclareOk>(1, declare).await?;
+
+    connection.publish(1, "", name, "probe").await?;
+    let get = shorthand::get(name.clone());
+    let reject = basic::Reject {
+        delivery_tag: connection
+            .expect_get_with(1, get)
+            .await?
+            .method
+            .delivery_tag,
+        ..Default::default()
+    };
+    connection.send(1, reject).await?;
+    let letter = connection.expect_get_with(1, shorthand::get(dead)).await?;
+    Ok(letter.method.routing_key)
 }
 
 /// Whether this sentence of [`limits`] is about how much a queue holds.

@@ -15,6 +15,7 @@ use crate::extension::NOT_ANNOUNCED;
 use crate::input;
 use crate::invariants::Invariant;
 use crate::runner::Action;
+use crate::secrets;
 
 /// The known deviations of a broker.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -71,7 +72,7 @@ pub enum ProfileError {
     Toml {
         /// Which one.
         name: String,
-        /// Where and what.
+        /// Where and what, without the content of the file.
         error: Box<toml::de::Error>,
     },
     /// It names a check that does not exist.
@@ -157,7 +158,7 @@ impl Profile {
     pub fn parse(name: &str, text: &str, checks: &[Check]) -> Result<Self, ProfileError> {
         let profile: Self = toml::from_str(text).map_err(|error| ProfileError::Toml {
             name: name.to_owned(),
-            error: Box::new(error),
+            error: Box::new(serde::de::Error::custom(secrets::toml_error(&error, text))),
         })?;
         let mut seen = BTreeMap::new();
         for deviation in &profile.deviation {
@@ -223,7 +224,7 @@ fn read(path: &str) -> Result<String, ProfileError> {
             error: Box::new(serde::de::Error::custom(error)),
         },
         _ => ProfileError::NotFound {
-            name: path.to_owned(),
+            name: secrets::masked(path),
             known: SHIPPED
                 .iter()
                 .map(|(name, _)| *name)

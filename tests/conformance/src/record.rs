@@ -1,6 +1,6 @@
 //! What a check leaves to the runner, however it ends: transcripts, endings, names to delete, open connections.
 
-use std::cell::{Cell, RefCell, RefMut};
+use std::cell::{Cell, OnceCell, RefCell, RefMut};
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::rc::Rc;
@@ -19,6 +19,7 @@ use crate::ending::{Ended, Ending};
 use crate::event::Event;
 use crate::extension::Trials;
 use crate::failure::{ALARM, Failure, ensure};
+use crate::forwarding::Overrides;
 use crate::limit::{self, SwitchedOff};
 use crate::transcript::Transcript;
 use crate::watch::{Watch, broken};
@@ -58,6 +59,8 @@ pub(crate) struct Record {
     pub(crate) capabilities: RefCell<Table<'static>>,
     endings: RefCell<Vec<Ended>>,
     observed: RefCell<Option<String>>,
+    /// Without them, declarations go out as the check has made them.
+    pub(crate) overrides: OnceCell<Overrides>,
     pub(crate) usage: Usage,
     pub(crate) trials: Trials,
     /// What to delete when the check is over.
@@ -111,6 +114,7 @@ impl Record {
             capabilities: RefCell::default(),
             endings: RefCell::default(),
             observed: RefCell::default(),
+            overrides: OnceCell::new(),
             usage: Usage::default(),
             trials: Trials::default(),
             leftovers: RefCell::default(),
@@ -165,6 +169,9 @@ impl Record {
             match method {
                 Some(Method::QueueDeclareOk(_)) => self.life.served.set(now),
                 Some(Method::ConnectionStart(start)) => {
+                    if let Some(overrides) = self.overrides.get() {
+                        overrides.greeted(&start);
+                    }
                     let announced: Option<Table<'_>> =
                         start.server_properties.get_table("capabilities");
                     self.capabilities

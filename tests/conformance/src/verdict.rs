@@ -33,7 +33,7 @@ pub enum Verdict {
     Extension,
     /// Nothing is known: the broker went away before, or the user asked for the end.
     NotRun,
-    /// A rule is broken. In a run, a check of any level has this verdict if it finds a message lost.
+    /// A rule is broken. In a run, a check of any level has this verdict if it finds damage to a message.
     Failed,
     /// The profile knows a deviation, but the broker passes, or deviates in another way.
     StaleDeviation,

@@ -96,7 +96,10 @@ impl Wire {
 
     /// Sends any bytes. That the other side is gone is no failure here; it is the next event.
     pub(crate) async fn send(&mut self, bytes: impl Into<Bytes>) -> Result<(), Failure> {
-        let bytes = bytes.into();
+        let bytes = match self.record.overrides.get() {
+            Some(overrides) => overrides.apply(&bytes.into()).into(),
+            None => bytes.into(),
+        };
         self.record.sent(self.number, &bytes)?;
         self.send_unrecorded(&bytes).await
     }

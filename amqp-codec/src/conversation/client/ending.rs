@@ -1,6 +1,7 @@
 //! What the client waits for, and how it reads its queues at the end.
 
 use alloc::string::String;
+use core::mem;
 
 use super::channel::Mode;
 use super::mistake::Mistake;
@@ -120,10 +121,12 @@ impl Client {
 
     /// Deletes the topology. The last channel sometimes stays open.
     pub(super) fn clean_up(&mut self) {
-        for name in self.topology.queues.clone() {
+        // The broker may cancel the consumers of a queue once that has left the topology.
+        let topology = mem::take(&mut self.topology);
+        for name in topology.queues {
             self.send(self.reader(), delete_queue(name));
         }
-        for name in self.topology.exchanges.clone().into_keys() {
+        for name in topology.exchanges.into_keys() {
             self.send(self.reader(), delete_exchange(name));
         }
         if self.choices.one_in(2) {

@@ -57,7 +57,7 @@
 //!   `edition.rs` for it. A script has the keys `harm` and `since`.
 //! - **A report says that messages are at risk** only if a step has stated the damage. The steps
 //!   that wait for a message do that, and so do the comparisons of `connection/damage.rs`, such as
-//!   `expect_bodies`. A plain `ensure_eq` does not.
+//!   `expect_bodies`. A plain `ensure_eq` does not. The mark fails the run at any level.
 //! - **A change** that may give the same broker another result needs a new edition too. Describe it
 //!   in `edition.rs`, and name it in each check that it affects: `.changed(&[edition::NAME])`.
 //! - **A message that every broker has to keep** is awaited with `expect_kept_delivery`,

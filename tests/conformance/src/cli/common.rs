@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::Args;
 use globset::{Glob, GlobSet, GlobSetBuilder};
 
-use super::files::ResultFiles;
+use super::files::{ResultFiles, file, no_url};
 use super::{Complaint, Stored, write};
 use crate::check::{Check, Level};
 use crate::context::PREFIX;
@@ -16,6 +16,7 @@ use crate::edition;
 use crate::policy;
 use crate::profile::Profile;
 use crate::report::{self, Report};
+use crate::secrets;
 use crate::target::Target;
 
 // The URL of a command that takes it with or without `--url`.
@@ -43,7 +44,7 @@ pub(super) struct Common {
     /// Known deviations: the path of a file of up to 4 MiB; for a broker also rabbitmq-VERSION,
     /// with 3.10, 3.13, 4.0, 4.1, 4.2 or 4.3. Without a profile, an extension of RabbitMQ counts only if
     /// the broker announces it, or the client offers it.
-    #[arg(long, value_name = "NAME|PATH")]
+    #[arg(long, value_name = "NAME|PATH", value_parser = no_url)]
     pub(super) profile: Option<String>,
     /// Only checks whose names match one of these: `*/empty*`. The name of a group, as in --list, stands for all its checks.
     #[arg(long, value_name = "GLOB", num_args = 1.., value_parser = names)]
@@ -62,7 +63,7 @@ pub(super) struct Common {
     #[arg(long)]
     pub(super) strict: bool,
     /// Checks that are newer than the profile can fail the run too. Without this they are only reported, even with
-    /// --strict.
+    /// --strict, unless messages are at risk.
     #[arg(long)]
     pub(super) newer_checks: bool,
     /// How many checks run side by side.
@@ -75,7 +76,7 @@ pub(super) struct Common {
     files: ResultFiles,
     /// Writes all that was sent and received, a file for each check: DIRECTORY/group/name.txt. Of failures the end is
     /// shown anyway.
-    #[arg(long, value_name = "DIRECTORY")]
+    #[arg(long, value_name = "DIRECTORY", value_parser = file())]
     pub(super) transcripts: Option<PathBuf>,
     /// Shows each deviation too, not only what counts.
     #[arg(long)]
@@ -184,7 +185,8 @@ fn globs(globs: &[Glob], checks: &[Check]) -> Result<GlobSet, Complaint> {
         let matcher = glob.compile_matcher();
         if !checks.iter().any(|check| matcher.is_match(check.name)) {
             return Err(Complaint::usage(format_args!(
-                "no check has such a name: {glob}"
+                "no check has such a name: {}",
+                secrets::masked(glob.glob())
             )));
         }
         set.add(glob.clone());

@@ -56,7 +56,7 @@ pub(super) struct CompareArguments {
     /// Leaves out all features but these.
     #[arg(long, value_name = "FEATURE,...", value_delimiter = ',', value_parser = feature)]
     only: Option<Vec<&'static str>>,
-    /// Fails the run if only one of the brokers refuses a feature. --without accepts such a feature.
+    /// Lets no accept file excuse a feature that only one of the brokers refuses. --without still does.
     #[arg(long)]
     require_same_features: bool,
     /// Accepts the known bugs of RabbitMQ 4.3, if that is compared with its imitation in memory.
@@ -229,7 +229,13 @@ fn finish(
     // A reduced case shows its own difference, which may need no message.
     let needs_delivery = findings.kinds.is_empty() && arguments.steps.is_none();
     let is_void = findings.moves == 0 || needs_delivery && findings.deliveries == 0;
-    let one_sided = report.one_sided().join(",");
+    if !arguments.require_same_features {
+        report.accept_features(&findings);
+    }
+    let one_sided = report
+        .unaccepted_features()
+        .map(|left_out| left_out.feature);
+    let one_sided = one_sided.collect::<Vec<_>>().join(",");
     let void_steps = repetition::flaw(arguments, &findings);
     let complaint = match &findings.obstacle {
         Some(obstacle) => Some(Complaint::unfit(obstacle)),
@@ -238,7 +244,7 @@ fn finish(
             1,
             "the brokers have differed, but the repetitions could not finish; try a higher --timeout-factor",
         )),
-        None if arguments.require_same_features && !one_sided.is_empty() => Some(Complaint::new(
+        None if !one_sided.is_empty() => Some(Complaint::new(
             1,
             format!("the brokers have different features; --without {one_sided} accepts that"),
         )),

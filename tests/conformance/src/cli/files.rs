@@ -60,12 +60,16 @@ impl ResultFiles {
     }
 }
 
-/// A complaint about a file has its name, and so would show the password of a URL.
 pub(super) fn file() -> impl TypedValueParser<Value = PathBuf> {
-    PathBufValueParser::new().try_map(|path| match path.to_string_lossy().contains("://") {
+    PathBufValueParser::new().try_map(|path| no_url(&path.to_string_lossy()).map(|_| path))
+}
+
+/// The password of a URL in the wrong place would get into reports, or into the name of a file.
+pub(super) fn no_url(path: &str) -> Result<String, &'static str> {
+    match path.contains("://") {
         true => Err("a file is expected, not a URL"),
-        false => Ok(path),
-    })
+        false => Ok(path.to_owned()),
+    }
 }
 
 fn prepare(path: &Path) -> Result<(), Complaint> {

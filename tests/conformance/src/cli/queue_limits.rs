@@ -10,7 +10,8 @@ use std::io::{self, Write as _};
 use super::advice;
 use crate::basics::DELETE_QUEUE;
 use crate::checks;
-use crate::context::{Context, PREFIX};
+use crate::context::PREFIX;
+use crate::fuzz::Broker;
 use crate::leftovers::Leftovers;
 use crate::policy::{self, Demand};
 use crate::preflight;
@@ -24,11 +25,16 @@ use crate::wire::Chop;
 const BACKLOG: &str = "/large-backlog";
 /// How many messages those checks put into a queue.
 const BACKLOG_MESSAGES: u64 = 1280;
+/// The check that needs a queue without a key for its dead letters. No argument can ask for that.
+const KEEPS_ITS_KEY: &str = "queue.arguments/dead-letter-keeps-its-key";
 
 /// A sentence for each limit. Without a failure that a limit could explain, nothing is sent.
 /// On RabbitMQ, a large backlog that does not fit its queue then counts as not checked in full.
 pub(super) async fn find(report: &mut Report, target: &Target, options: &Options) -> Vec<String> {
-    let context: Context = preflight::context(target, options.timeout_factor, Chop::Nothing);
+    excuse_dead_letter_key(report, target, options).await;
+
+    let context = preflight::context(target, options.timeout_factor, Chop::Nothing);
+    let context = context.without_forwarding(&format!("{PREFIX}."));
     let leftovers = Leftovers::default();
     let mut limits: Vec<String> = Vec::new();
     for demand in demands(report) {
@@ -47,6 +53,28 @@ pub(super) async fn find(report: &mut Report, target: &Target, options: &Options
         let _ = write!(io::stderr(), "{warning}");
     }
     limits
+}
+
+async fn excuse_dead_letter_key(report: &mut Report, target: &Target, options: &Options) {
+    let has_failed =
+        |result: &CheckResult| result.check == KEEPS_ITS_KEY && result.expected.is_some();
+    let may_ask = is_rabbitmq(report) && report.incidents.is_empty() && !options.interrupted.get();
+    if !may_ask || !report.results.iter().any(has_failed) {
+        return;
+    }
+
+    let mut broker = Broker::new(target, options.timeout_factor, None).await;
+    broker.prefix = format!("{PREFIX}.");
+    if let Some(policy) = broker.dead_letter_policy("classic").await {
+        for result in report
+            .results
+            .iter_mut()
+            .filter(|result| has_failed(result))
+        {
+            result.cut_short_by(&policy);
+        }
+    }
+    let _ = write!(io::stderr(), "{}", broker.warning().unwrap_or_default());
 }
 
 /// Only on RabbitMQ is such a limit known to be a policy. Another broker may be losing messages.

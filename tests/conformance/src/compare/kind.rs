@@ -21,12 +21,14 @@ pub(crate) enum Class {
     Count,
     ReplyCode,
     ReplyText,
+    /// No sequence shows it, because the feature is left out.
+    Feature,
     /// Only for kinds that are accepted. One cause can show in several classes.
     Any,
 }
 
 #[rustfmt::skip]
-const CLASSES: [(Class, &str, &str); 13] = [
+const CLASSES: [(Class, &str, &str); 14] = [
     (Class::Messages, "messages", "one broker loses, duplicates, misroutes or holds back a message"),
     (Class::InternalError, "internal-error", "one broker has an internal error, or does not answer"),
     (Class::Order, "order", "other messages come, in another order or to another consumer"),
@@ -39,6 +41,7 @@ const CLASSES: [(Class, &str, &str); 13] = [
     (Class::Count, "count", "a number of messages or consumers is reported differently"),
     (Class::ReplyCode, "reply-code", "both brokers refuse, with different codes"),
     (Class::ReplyText, "reply-text", "both brokers refuse, in different words"),
+    (Class::Feature, "feature", "one broker refuses a feature"),
     (Class::Any, "any", ""),
 ];
 

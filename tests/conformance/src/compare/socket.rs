@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use super::sequence::Message;
 use crate::connection::Connection;
 use crate::failure::Failure;
+use crate::forwarding::Overrides;
 use crate::fuzz::Broker;
 use crate::stream::Stream;
 
@@ -19,12 +20,18 @@ pub(super) struct Socket {
     framed: Framed<Stream>,
     frame_max: u32,
     patience: Duration,
+    overrides: Overrides,
 }
 
 impl Socket {
     pub(super) async fn open(broker: &Broker<'_>) -> Result<Self, Failure> {
         let connection: Connection = broker.open().await?;
+        let overrides = Overrides::new(&broker.prefix);
+        if let Some(opened) = connection.opened() {
+            overrides.greeted(&opened.start);
+        }
         Ok(Self {
+            overrides,
             frame_max: connection.frame_max(),
             patience: connection.patience(),
             framed: connection.into_framed(),
@@ -37,7 +44,7 @@ impl Socket {
             .encode(&mut bytes)
             .is_ok()
         {
-            self.write(&bytes).await;
+            self.write(&self.overrides.apply(&bytes)).await;
         }
     }
 

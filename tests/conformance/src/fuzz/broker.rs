@@ -192,6 +192,11 @@ impl<'a> Broker<'a> {
         Ok(connection)
     }
 
+    fn context_of_probe(&self) -> Context {
+        let context = preflight::context(self.target, self.timeout_factor, Chop::Nothing);
+        context.without_forwarding(&self.prefix)
+    }
+
     /// Does some work on channel 1 of a new connection. `None` means that it came to no result.
     pub(super) async fn on_channel<T>(
         &self,
@@ -201,7 +206,7 @@ impl<'a> Broker<'a> {
             return None;
         }
 
-        let context: Context = preflight::context(self.target, self.timeout_factor, Chop::Nothing);
+        let context = self.context_of_probe();
         let patience: Duration = self.scaled(PATIENCE);
         let mut connection: Connection = timeout(patience, context.connect()).await.ok()?.ok()?;
         connection.set_patience(patience);
@@ -248,10 +253,7 @@ impl<'a> Broker<'a> {
         };
 
         let declare_on_rabbitmq = async |connection: &mut Connection| {
-            let properties = connection
-                .opened()
-                .map(|opened| &opened.start.server_properties);
-            if properties.and_then(|properties| properties.get_str("product")) == Some("RabbitMQ") {
+            if connection.is_to_rabbitmq() {
                 self.leftovers
                     .add(&[Leftover::Queue(declare.queue.clone())]);
                 connection.call::<queue::DeclareOk>(1, declare).await?;
@@ -264,8 +266,29 @@ impl<'a> Broker<'a> {
 
     /// A sentence for each limit that a queue of a conversation would have.
     pub(crate) async fn queue_limits(&self) -> Vec<String> {
-        let context: Context = preflight::context(self.target, self.timeout_factor, Chop::Nothing);
+        let context = self.context_of_probe();
         policy::limits(&context, &self.new_prefix(), Demand::USUAL, &self.leftovers).await
+    }
+
+    /// Says so if a policy of RabbitMQ gives the dead letters of this type of queue another key.
+    pub(crate) async fn dead_letter_policy(&self, queue_type: &str) -> Option<String> {
+        let name = short(&self.new_prefix());
+        let probe = async |connection: &mut Connection| {
+            if !connection.is_to_rabbitmq() {
+                return Ok(None);
+            }
+            let key = policy::dead_letter_key(connection, &name, queue_type).await;
+            Ok(Some(key.ok()))
+        };
+        let key = self.on_channel(probe).await.flatten()?;
+        let declared = [
+            Leftover::Queue(name.clone()),
+            Leftover::Exchange(name.clone()),
+        ];
+        self.clean_up(&declared).await;
+
+        let key = key.filter(|key| *key != name)?;
+        Some(format!("a policy sets dead-letter-routing-key to {key:?}"))
     }
 
     /// Tries once more to delete what the clean-ups have left.

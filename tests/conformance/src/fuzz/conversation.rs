@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use super::broker::{Broker, Lease, Outage, PATIENCE};
 use super::case::Case;
 use super::sockets::Sockets;
+use crate::forwarding::Overrides;
 use crate::limit;
 use crate::record::Leftover;
 
@@ -47,7 +48,10 @@ pub(super) async fn play(
     }
     let mut conversation = Conversation {
         workload,
-        sockets: Sockets::new(Arc::clone(&broker.target.alarm)),
+        sockets: Sockets::new(
+            Arc::clone(&broker.target.alarm),
+            Overrides::new(&broker.prefix),
+        ),
         actions: VecDeque::new(),
     };
     let lease: Result<Lease<'_>, Outage> = conversation.talk(broker, broker.scaled(patience)).await;

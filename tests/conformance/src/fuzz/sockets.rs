@@ -3,16 +3,18 @@
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use amqp_codec::conversation::Workload;
-use amqp_codec::{Limits, OwnedFrame};
+use amqp_codec::{Limits, Method, OwnedFrame};
 use amqp_wire::frames;
 use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead as _, AsyncWrite as _, AsyncWriteExt as _, ReadBuf, copy, sink};
 
 use crate::alarm::Alarm;
+use crate::forwarding::Overrides;
 use crate::stream::Stream;
 
 struct Socket {
@@ -21,6 +23,7 @@ struct Socket {
     /// The frame that the broker has begun to send.
     input: BytesMut,
     alarm: Arc<Alarm>,
+    overrides: Rc<Overrides>,
     /// TLS may still have some of what was written.
     needs_flush: bool,
     /// It is dropped once its output is written.
@@ -31,13 +34,15 @@ pub(super) struct Sockets {
     open: BTreeMap<usize, Socket>,
     /// It is shown the methods of all sockets.
     alarm: Arc<Alarm>,
+    overrides: Rc<Overrides>,
 }
 
 impl Sockets {
-    pub(super) fn new(alarm: Arc<Alarm>) -> Self {
+    pub(super) fn new(alarm: Arc<Alarm>, overrides: Overrides) -> Self {
         Self {
             open: BTreeMap::new(),
             alarm,
+            overrides: Rc::new(overrides),
         }
     }
 
@@ -47,6 +52,7 @@ impl Sockets {
             output: BytesMut::new(),
             input: BytesMut::new(),
             alarm: Arc::clone(&self.alarm),
+            overrides: Rc::clone(&self.overrides),
             needs_flush: false,
             is_ending: false,
         };
@@ -55,7 +61,9 @@ impl Sockets {
 
     pub(super) fn send(&mut self, connection: usize, bytes: &[u8]) {
         if let Some(socket) = self.open.get_mut(&connection) {
-            socket.output.extend_from_slice(bytes);
+            socket
+                .output
+                .extend_from_slice(&self.overrides.apply(bytes));
             for method in frames(bytes).0.iter().filter_map(OwnedFrame::method) {
                 self.alarm.sent(&method);
             }
@@ -120,13 +128,16 @@ impl Socket {
         true
     }
 
-    fn show_to_alarm(&mut self, bytes: &[u8]) {
+    fn overhear(&mut self, bytes: &[u8]) {
         self.input.extend_from_slice(bytes);
         loop {
             match OwnedFrame::split_from(&mut self.input, &Limits::default()) {
                 Ok(Some(frame)) => {
                     if let Some(method) = frame.method() {
                         self.alarm.received(&method);
+                        if let Method::ConnectionStart(start) = &method {
+                            self.overrides.greeted(start);
+                        }
                     }
                 }
                 Ok(None) => return,
@@ -154,7 +165,7 @@ impl Socket {
         match Pin::new(&mut self.stream).poll_read(context, &mut input) {
             Poll::Pending => return false,
             Poll::Ready(Ok(())) if !input.filled().is_empty() => {
-                self.show_to_alarm(input.filled());
+                self.overhear(input.filled());
                 workload.handle_input(connection, input.filled())
             }
             Poll::Ready(_) => {

@@ -24,6 +24,8 @@ impl Evidence<'_> {
     /// What is at stake in this result. Messages are at risk only if the check has found that.
     pub(crate) fn harm(self, result: &CheckResult) -> Harm {
         match catalog::labels(&result.check).harm() {
+            // A basic check can have the mark of a check that was blamed on it.
+            _ if has_broken_its_rule(result) && self.damage(result).is_some() => Harm::Messages,
             Harm::Messages if !(may_have_mark(result) && self.shows_damage(result)) => Harm::Valid,
             harm => harm,
         }
@@ -49,18 +51,21 @@ impl Evidence<'_> {
     }
 }
 
-/// The damage that counts, of that which the checks have `stated` under their orders.
-pub(crate) fn damages(results: &[CheckResult], stated: &BTreeMap<usize, Damage>) -> Damages {
-    let results = results.iter().filter(|result| may_have_mark(result));
+/// The `marks` by the labels of their results, instead of the orders.
+pub(crate) fn damages(results: &[CheckResult], marks: &BTreeMap<usize, Damage>) -> Damages {
     results
-        .filter_map(|result| Some((result.label(), *stated.get(&result.order)?)))
+        .iter()
+        .filter_map(|result| Some((result.label(), *marks.get(&result.order)?)))
         .collect()
 }
 
-/// The check guards messages, has tried its rule, and has not passed.
-fn may_have_mark(result: &CheckResult) -> bool {
+pub(crate) fn may_have_mark(result: &CheckResult) -> bool {
+    catalog::labels(&result.check).harm() == Harm::Messages && has_broken_its_rule(result)
+}
+
+/// The check has tried its rule, and has not passed.
+pub(crate) fn has_broken_its_rule(result: &CheckResult) -> bool {
     let is_untried = matches!(result.verdict, Verdict::Unimplemented | Verdict::NotRun)
         || result.found.as_deref() == Some(NOT_ANNOUNCED);
-    let guards_messages = catalog::labels(&result.check).harm() == Harm::Messages;
-    guards_messages && !is_untried && result.expected.is_some()
+    !is_untried && result.expected.is_some()
 }

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog;
 use crate::check::{Check, Level};
+use crate::damage::Damages;
 use crate::ending::{Ended, Ending};
 use crate::event::END;
 use crate::failure::Failure;
@@ -26,7 +27,7 @@ use crate::verdict::{IN_PART, Verdict};
 
 pub(crate) use breaches::Breaches;
 pub use document::{document, summary};
-pub(crate) use evidence::{Evidence, damages};
+pub(crate) use evidence::{Evidence, damages, has_broken_its_rule, may_have_mark};
 pub use html::matrix;
 pub use junit::junit;
 pub(crate) use junit::junit_with_notice;
@@ -109,8 +110,13 @@ impl CheckResult {
         observed: Option<String>,
         profile: Option<&Profile>,
     ) -> Self {
-        let older = profile.filter(|it| it.predates(check.name));
-        Self::unexcused(order, check, failure, observed, profile).excused(older)
+        let mut result = Self::unexcused(order, check, failure, observed, profile);
+        let is_at_risk = Evidence::Stated(&Damages::new()).harm(&result) == Harm::Messages;
+        if is_at_risk && !result.is_listed() {
+            result.count_loss();
+            return result;
+        }
+        result.excused(profile.filter(|profile| profile.predates(check.name)))
     }
 
     /// As [`judge`](Self::judge), even if the check is newer than the profile.
@@ -170,7 +176,12 @@ impl CheckResult {
         }
     }
 
-    /// No level excuses a lost message.
+    /// The profile lists the check. An [excused](Self::excused) result no longer tells.
+    pub(crate) fn is_listed(&self) -> bool {
+        self.instead.is_some()
+    }
+
+    /// No level excuses damage to a message.
     pub(crate) fn count_loss(&mut self) {
         if let Verdict::Extension | Verdict::NonStrict = self.verdict {
             self.verdict = Verdict::Failed;

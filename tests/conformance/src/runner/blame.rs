@@ -5,7 +5,8 @@
 //! *suspect*, and the case waits for its result. If the suspect fails in the same way, it is the
 //! *culprit*, and the result of the case only refers to it. Missing confirms, and a message count
 //! that is always 0, are blamed in the same way. If the result of the culprit does not fail the
-//! run, the cases that need it have that result too, and are never stale deviations.
+//! run, the cases that need it have that result too, and are never stale deviations. If a case has
+//! found damage to a message, its culprit gets the mark for that, and fails unless it is listed.
 //!
 //! Other faults have no culprit. They fail every check that sees them, and make its known deviation
 //! stale:
@@ -27,11 +28,12 @@ use super::case::{Case, CaseKey, Ran, is_basic};
 use super::teardown::{Action, Fault};
 use super::{Found, Run};
 use crate::basics::{Defect, LAST};
+use crate::damage::Damage;
 use crate::event::SILENCE;
 use crate::failure::FailureKind;
 use crate::incident::Incident;
 use crate::profile::Profile;
-use crate::report::{Breaches, CheckResult, label};
+use crate::report::{Breaches, CheckResult, has_broken_its_rule, label, may_have_mark};
 use crate::verdict::Verdict;
 
 /// Turns the outcomes of cases into results.
@@ -209,16 +211,28 @@ impl<'a> Blame<'a> {
         let breaches: Vec<Breach> = ran.breaches.clone();
         let capabilities: Table<'static> = ran.capabilities.clone();
         // A broker that is lost delivers nothing, which says nothing about its messages.
-        if let Some(damage) = ran.damage.filter(|_| ran.lost.is_none()) {
-            self.run.damages.borrow_mut().insert(ran.case.order, damage);
-        }
+        let damage = ran.damage.filter(|_| ran.lost.is_none());
+        let lost_a_message = ran.lost_a_message;
 
         let mut result: CheckResult = ran.into_result(self.profile);
+        let damage = damage.filter(|_| may_have_mark(&result));
+        let is_harmful = damage.is_some() || (lost_a_message && has_broken_its_rule(&result));
+        let is_unlisted_harm = is_harmful && !result.is_listed();
+        if is_unlisted_harm {
+            result.count_loss();
+        }
+        let older = older.filter(|_| !is_unlisted_harm);
+
+        self.mark(culprit.as_ref().unwrap_or(&result), damage);
         if let Some(mut culprit) = culprit {
             // Being newer than the profile is no excuse for breaking a check that it knows.
             if older.is_none() && result.verdict == Verdict::Failed {
                 self.withdraw_excuse(&mut culprit);
             }
+            if is_unlisted_harm {
+                culprit.count_loss();
+            }
+            self.revise(&culprit);
             result.blame(&culprit);
             self.report(culprit);
         }
@@ -232,12 +246,26 @@ impl<'a> Blame<'a> {
         result
     }
 
+    /// A result keeps the first damage that it is to blame for.
+    fn mark(&self, result: &CheckResult, damage: Option<Damage>) {
+        if let Some(damage) = damage.filter(|_| has_broken_its_rule(result)) {
+            let mut damages = self.run.damages.borrow_mut();
+            damages.entry(result.order).or_insert(damage);
+        }
+    }
+
     fn withdraw_excuse(&mut self, culprit: &mut CheckResult) {
-        if let Some(unexcused) = self.unexcused.get(&culprit.order) {
-            culprit.clone_from(unexcused);
-            if let Some(reported) = self.results.get_mut(&culprit.order) {
-                reported.clone_from(unexcused);
-            }
+        if let Some(unexcused) = self.unexcused.remove(&culprit.order) {
+            *culprit = unexcused;
+        }
+    }
+
+    /// Replaces the result of a basic check, for the report and for the cases to come.
+    fn revise(&mut self, culprit: &CheckResult) {
+        let basics = self.basics.values_mut().map(|basic| &mut basic.result);
+        let copies = basics.chain(self.results.get_mut(&culprit.order));
+        for copy in copies.filter(|copy| copy.order == culprit.order) {
+            copy.clone_from(culprit);
         }
     }
 

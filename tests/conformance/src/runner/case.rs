@@ -12,10 +12,10 @@ use tokio::time::timeout;
 use super::teardown::{Fault, Teardown, TornDown};
 use super::{Run, exchanges};
 use crate::basics::{BASICS, FailedBasic, Usage};
+use crate::catalog;
 use crate::check::Check;
-use crate::context::Context;
+use crate::context::{Context, PREFIX};
 use crate::damage::Damage;
-use crate::edition;
 use crate::ending::{Ended, Ending};
 use crate::extension::{NOT_ANNOUNCED, Trials};
 use crate::failure::{Failure, NOT_CLEANED_UP, TIMEOUT};
@@ -101,7 +101,10 @@ impl Run {
             true => case.check.size.and(Some(Size::Full)),
             false => case.check.size,
         };
-        let context = self.context(&record, chop);
+        let mut context = self.context(&record, chop);
+        if catalog::is_check_of_brokers(case.check.name) {
+            context = context.without_forwarding(&format!("{PREFIX}."));
+        }
         let context = context.sized(size.unwrap_or(Size::Small));
         let outcome = attempt(&case.check, context, self.factor()).await;
         let outcome: Result<(), Failure> = record.ensure_no_flood().and(outcome);
@@ -255,7 +258,7 @@ pub(super) struct Ran {
     pub(super) began: Instant,
     pub(super) ended: Instant,
     pub(super) damage: Option<Damage>,
-    lost_a_message: bool,
+    pub(super) lost_a_message: bool,
     needs_bare_tcp: bool,
     observed: Option<String>,
     transcript: String,
@@ -342,11 +345,6 @@ impl Ran {
         };
         if check.labels.is_promised(&self.capabilities) {
             result.count_extension();
-        }
-        if self.lost_a_message
-            && profile.is_none_or(|profile| profile.edition() >= edition::COUNTS_LOSSES)
-        {
-            result.count_loss();
         }
         if let Some(switched_off) = &self.switched_off
             && self.lost.is_none()

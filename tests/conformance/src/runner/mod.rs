@@ -127,6 +127,7 @@ pub struct Found {
 ///
 /// An extension that the broker does not announce is tried, and the plainest check of it decides whether the broker has
 /// it. A check that is [newer than the profile](Profile::with_newer_checks) and does not pass counts as a deviation.
+/// But neither its age nor its level excuses damage to a message: the profile has to list the check.
 ///
 /// There is an end to it whatever the broker does. A broker is given up after the longest deadline of the checks that run
 /// (a minute each unless they say otherwise; one that falls silent costs a few seconds of it), 40 s of teardown, 5 s to
@@ -240,7 +241,7 @@ struct Run {
     chop: Cell<Chop>,
     /// The broker declared, routed and gave out a message when the run began: if it does not any more, it is lost.
     served: Cell<bool>,
-    /// What the cases that were judged have stated, by their orders.
+    /// The damage of the results with the mark "messages are at risk", by their orders.
     damages: RefCell<BTreeMap<usize, Damage>>,
     /// The broker was lost and has not come back: nothing is run any more.
     gone: Cell<bool>,

@@ -5,8 +5,8 @@ use futures_util::{StreamExt as _, stream};
 use serde::Serialize;
 
 use super::CompareArguments;
-use crate::compare::Brokers;
 use crate::compare::features::{self, QUEUE_TYPE, QueueTypes};
+use crate::compare::{Brokers, Class, Kind};
 use crate::report::text::cut;
 
 #[derive(Debug, Serialize)]
@@ -19,6 +19,16 @@ pub(super) struct LeftOut {
     #[serde(skip)]
     pub(super) cause: &'static str,
 }
+
+impl LeftOut {
+    /// Its name for an accept file, if only one broker refuses the feature.
+    pub(super) fn kind(&self) -> Option<Kind> {
+        let kind = Kind::new(Class::Feature).with([self.feature]);
+        self.offered_by.is_some().then_some(kind)
+    }
+}
+
+const DEAD_LETTERS: &str = "dead-letters";
 
 /// The features that crash or hang a whole broker, by the start of its name.
 const HARMFUL: [(&str, &str); 2] = [("garagemq 0.1", "rare-types"), ("garagemq 0.1", "delete")];
@@ -47,6 +57,28 @@ fn harmful(
     })
 }
 
+/// Dead letters with the key of a policy could reach any queue through the default exchange.
+async fn forwarded(
+    arguments: &CompareArguments,
+    brokers: &Brokers<'_>,
+    labels: &[String],
+) -> Option<LeftOut> {
+    let quorum = arguments.uses("quorum", &[]).then_some("quorum");
+    for (endpoint, label) in brokers.live.iter().zip(labels) {
+        for queue_type in ["classic"].into_iter().chain(quorum) {
+            if let Some(policy) = endpoint.broker.dead_letter_policy(queue_type).await {
+                return Some(LeftOut {
+                    feature: DEAD_LETTERS,
+                    reason: format!("{label}: {}", cut(&policy, 300)),
+                    offered_by: None,
+                    cause: "a policy sets dead-letter-routing-key",
+                });
+            }
+        }
+    }
+    None
+}
+
 /// Tries each wanted feature on both brokers, which have these labels.
 pub(super) async fn find(
     arguments: &CompareArguments,
@@ -65,7 +97,11 @@ pub(super) async fn find(
         let lacks = endpoints.map(|endpoint| features::lack(&endpoint.broker, feature, types));
         let lacks = join_all(lacks).await;
         let answers = || labels.iter().zip(&lacks);
-        let (label, reason) = answers().find_map(|(label, lack)| Some((label, lack.as_ref()?)))?;
+        let refusal = answers().find_map(|(label, lack)| Some((label, lack.as_ref()?)));
+        let (label, reason) = match refusal {
+            None if feature == DEAD_LETTERS => return forwarded(arguments, brokers, labels).await,
+            refusal => refusal?,
+        };
         let other = answers().find(|(_, lack)| lack.is_none());
         Some(LeftOut {
             feature,

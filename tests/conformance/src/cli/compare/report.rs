@@ -12,7 +12,7 @@ use super::super::under_way::{self, UnderWay};
 use super::left_out::LeftOut;
 use crate::compare::features::{QUEUE_TYPE, QueueTypes};
 use crate::compare::known::SERIES;
-use crate::compare::{Case, Findings};
+use crate::compare::{Case, Findings, Kind};
 use crate::escape;
 use crate::report::text::cut;
 use crate::target::Target;
@@ -37,6 +37,8 @@ pub(super) struct Report {
     pub(super) differences: Vec<Difference>,
     accepted: Vec<Accepted>,
     accepted_known: Vec<AcceptedBug>,
+    /// The lines of accept files that cover a feature which only one broker has.
+    accepted_features: Vec<Kind>,
     by_timing: u64,
     unexamined: u64,
     under_way: Vec<UnderWay>,
@@ -117,6 +119,9 @@ impl Report {
             self.under_way.push(UnderWay::new(case.seed, moves, repeat));
         }
         for (kind, tally) in findings.accepted {
+            if tally.count() == 0 && self.accepted_features.contains(&kind) {
+                continue;
+            }
             let (kind, sequences) = (kind.to_string(), tally.count());
             self.accepted.push(Accepted { kind, sequences });
         }
@@ -167,13 +172,23 @@ impl Report {
         escape::line(&format!("comparing {brokers}, from seed {}", self.seed)) + "\n"
     }
 
-    /// The features that only one of the brokers refuses.
-    pub(super) fn one_sided(&self) -> Vec<&str> {
-        let one_sided = self
-            .left_out
+    /// The kinds of the features that only one of the brokers refuses.
+    fn one_sided(&self) -> impl Iterator<Item = Kind> {
+        self.left_out.iter().filter_map(LeftOut::kind)
+    }
+
+    pub(super) fn accept_features(&mut self, findings: &Findings) {
+        let lines = findings.accepted.keys();
+        let covering = lines.filter(|line| self.one_sided().any(|kind| line.covers(&kind)));
+        self.accepted_features = covering.cloned().collect();
+    }
+
+    /// The features that fail the run.
+    pub(super) fn unaccepted_features(&self) -> impl Iterator<Item = &LeftOut> {
+        let is_new = |kind: Kind| !self.accepted_features.iter().any(|line| line.covers(&kind));
+        self.left_out
             .iter()
-            .filter(|left_out| left_out.offered_by.is_some());
-        one_sided.map(|left_out| left_out.feature).collect()
+            .filter(move |left_out| left_out.kind().is_some_and(is_new))
     }
 
     /// A feature that only one broker has is a difference, so it comes first.
@@ -262,7 +277,9 @@ impl Report {
     /// These lines can be copied into a file for --accept.
     fn names(&self) -> String {
         let (others, known) = self.others_and_known();
-        let mut text = String::from_iter(others.iter().map(|difference| self.name(difference)));
+        let features = self.unaccepted_features().filter_map(LeftOut::kind);
+        let mut text = String::from_iter(features.map(|kind| format!("  {kind}\n")));
+        text.extend(others.iter().map(|difference| self.name(difference)));
         if !known.is_empty() {
             text += &format!("  # Known bugs of {SERIES}, which --accept-known accepts:\n");
             text.extend(known.iter().map(|difference| self.name(difference)));
@@ -304,6 +321,9 @@ impl Report {
                 _ => format!("accepted: {kind}, in {sequences} of {}\n", self.sequences),
             };
         }
+        for kind in &self.accepted_features {
+            text += &format!("accepted: {kind}\n");
+        }
         for AcceptedBug { known, sequences } in &self.accepted_known {
             let all = self.sequences;
             text += &format!("accepted as known, in {sequences} of {all}: {known}\n");
@@ -342,7 +362,7 @@ impl Report {
         let found = match self.differences.len() {
             0 if self.error.is_some() => "the comparison is incomplete".to_owned(),
             0 if self.has_accepted() => "only accepted differences".to_owned(),
-            0 if !self.one_sided().is_empty() => {
+            0 if self.one_sided().next().is_some() => {
                 "no difference in the features that both have".to_owned()
             }
             0 => "no difference".to_owned(),
