@@ -9,6 +9,8 @@ use std::cell::Cell;
 use amqp_codec::frame::FRAME_MIN_SIZE;
 use amqp_codec::{Frame, Limits, Method, RawFrame, Table, connection};
 
+/// What the name of the missing exchange ends with.
+const NOWHERE: &str = "nowhere";
 const DEAD_LETTER_EXCHANGE: &str = "x-dead-letter-exchange";
 const DEAD_LETTER_KEY: &str = "x-dead-letter-routing-key";
 const DEAD_LETTER_STRATEGY: &str = "x-dead-letter-strategy";
@@ -26,7 +28,7 @@ impl Overrides {
     /// The user must have the right to write to names that begin with `prefix`.
     pub(crate) fn new(prefix: &str) -> Self {
         Self {
-            nowhere: format!("{prefix}nowhere"),
+            nowhere: format!("{prefix}{NOWHERE}"),
             is_rabbitmq: Cell::new(false),
         }
     }
@@ -98,4 +100,9 @@ impl Overrides {
 
 pub(crate) fn is_rabbitmq(start: &connection::Start<'_>) -> bool {
     start.server_properties.get_str("product") == Some("RabbitMQ")
+}
+
+/// Whether RabbitMQ quotes an override, as it does if a second declaration has other arguments.
+pub(crate) fn is_quoted_in(reply_text: &str) -> bool {
+    reply_text.contains(&format!(".{NOWHERE}'"))
 }

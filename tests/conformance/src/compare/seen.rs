@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::describe::Details;
 use super::kind::Class;
+use crate::forwarding;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
@@ -253,5 +254,7 @@ fn is_same_text(one: &str, other: &str) -> bool {
     const UNSURE_BYTES: usize = 50;
     let sure: usize = one.len().min(other.len()).saturating_sub(UNSURE_BYTES);
     let is_cut = one.ends_with("...") || other.ends_with("...");
-    one == other || is_cut && one.as_bytes()[..sure] == other.as_bytes()[..sure]
+    // Only RabbitMQ gets overrides, so the other broker has refused another declaration.
+    let is_incomparable = forwarding::is_quoted_in(one) != forwarding::is_quoted_in(other);
+    one == other || is_incomparable || is_cut && one.as_bytes()[..sure] == other.as_bytes()[..sure]
 }

@@ -10,6 +10,7 @@ use amqp_codec::{Method, MethodId, basic, queue, table};
 use amqp_tests::wrong::{
     Fault, frames, method_frame, misreads, rewrites, rewrites_properties, serve,
 };
+use tempfile::NamedTempFile;
 use tokio::process::Command;
 
 use crate::fuzz::{recorded, refusing};
@@ -19,6 +20,12 @@ pub(crate) async fn compare(line: &str) -> (i32, String) {
     let words = shlex::split(line).expect("a command line");
     let words = words.iter().map(String::as_str);
     program(&["compare"].into_iter().chain(words).collect::<Vec<_>>()).await
+}
+
+fn accept_file(lines: &str) -> NamedTempFile {
+    let file = NamedTempFile::new().expect("a file");
+    std::fs::write(&file, lines).expect("a file");
+    file
 }
 
 /// One sequence of each theme, with the suite's rights, another user and another virtual host.
@@ -36,7 +43,9 @@ async fn equal_brokers_pass_and_what_one_lacks_is_named() {
     let no_transactions = refusing(|method| matches!(method, Method::TxSelect(_)));
     let other = serve(other.address(), no_transactions).await;
     let urls = format!("amqp://app:xyzzy@{relay}/v --with amqp://{other}");
-    let (status, text) = compare(&format!("{urls} --seed 0 --sequences 10")).await;
+    let accepted = accept_file("feature");
+    let options = format!("--seed 0 --sequences 10 --accept {:?}", accepted.path());
+    let (status, text) = compare(&format!("{urls} {options}")).await;
     assert!(
         status == 0 && text.contains(": no difference in the features that both have\n"),
         "{text}"
@@ -115,7 +124,7 @@ pub(crate) async fn behind(fault: Fault) -> (Broker, SocketAddr) {
 }
 
 #[tokio::test]
-async fn a_feature_of_only_one_broker_leads_the_report_and_can_fail_the_run() {
+async fn a_feature_of_only_one_broker_leads_the_report_and_fails_the_run() {
     let (_first, first) = behind(refusing(|method| {
         matches!(method, Method::TxSelect(_) | Method::BasicRecover(_))
     }))
@@ -128,15 +137,29 @@ async fn a_feature_of_only_one_broker_leads_the_report_and_can_fail_the_run() {
     let (status, text) = compare(&run).await;
     let lead = text.lines().nth(1).expect(&text);
     assert!(
-        status == 0 && lead.ends_with("(--with) has transactions"),
+        status == 1 && lead.ends_with("(--with) has transactions"),
+        "{text}"
+    );
+    assert!(text.contains("\n  feature:transactions\n"), "{text}");
+    assert!(
+        text.contains("; --without transactions accepts that"),
         "{text}"
     );
 
-    let (status, text) = compare(&format!("{run} --require-same-features")).await;
-    assert!(
-        status == 1 && text.contains("; --without transactions accepts that"),
-        "{text}"
-    );
+    for (line, option, expected) in [
+        ("feature:transactions", "", 0),
+        ("any:transactions", "", 0),
+        ("feature:recover", "", 1),
+        ("answer:transactions", "", 1),
+        ("feature:transactions", "--require-same-features", 1),
+    ] {
+        let file = accept_file(line);
+        let (status, text) = compare(&format!("{run} --accept {:?} {option}", file.path())).await;
+        assert_eq!(status, expected, "{line}: {text}");
+        let is_accepted = text.contains(&format!("\naccepted: {line}\n"));
+        assert_eq!(is_accepted, expected == 0, "{text}");
+    }
+
     let (status, text) = compare(&format!(
         "{run} --require-same-features --without transactions"
     ))
@@ -153,7 +176,7 @@ async fn a_broker_without_queue_types_has_its_other_arguments_compared() {
     let run = "--like 4.0 --seed 0 --sequences 3 --only quorum,x-max-length,dead-letters --reduce-seconds 0";
     let (status, text) = compare(&format!("amqp://{address} {run}")).await;
     assert!(
-        status == 0
+        status == 1
             && text.contains(" has x-queue-type\n")
             && text.matches("\nleft out ").count() == 2,
         "{text}"

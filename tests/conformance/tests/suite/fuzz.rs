@@ -113,6 +113,19 @@ async fn a_right_broker_passes() {
     }
 }
 
+/// A broker that notices a cut late requeues its messages after the last get. The client then
+/// consumes them, and deletes a queue that has a consumer.
+#[tokio::test]
+async fn a_broker_may_cancel_the_consumer_that_has_waited_for_late_messages() {
+    let finds_nothing = answers(|_: basic::Get<'static>| basic::GetEmpty::default());
+    let options = "--conversations 4 --without expiration --timeout-factor 6 --reduce-seconds 0";
+    let (status, text) = fuzz(finds_nothing, options).await;
+    assert!(
+        status == 0 && text.contains(": 4 passed, 0 failed\n"),
+        "{text}"
+    );
+}
+
 #[tokio::test]
 async fn a_failure_is_reduced_and_its_command_repeats_it() {
     let miscounts = || rewrites(|ack: &mut basic::Ack| ack.delivery_tag += 1000);

@@ -165,22 +165,24 @@ async fn extensions_are_tried_without_an_announcement() {
     let broker = broker([postpones(MethodId::BASIC_RETURN), announces(Table::EMPTY)]).await;
     let checks = format!("--filter {ORDER} confirm basic.nack exchange.bind */direct-reply-to*");
     let found = run(&broker.url, None, &checks).await;
-    assert_eq!(found.others(), [(ORDER, Verdict::Extension)]);
+    assert_eq!(found.others(), [(ORDER, Verdict::Failed)]);
     assert!(found.screen()[0].contains(ORDER), "{}", found.out);
-    found.exits(0).says("not announced").says(
+    found.exits(1).says("not announced").says(
         "not announced: basic.nack, direct_reply_to, exchange_exchange_bindings, publisher_confirms;",
     );
 
-    // Earlier releases did not try, and their users may have deleted these entries.
+    // Earlier releases did not try. Only their entry excuses a false answer to a publish.
     let entries = [ORDER, "confirm/unroutable-acked"].map(|it| (it, "capability not announced"));
     let checks = format!("--strict --filter {ORDER} confirm/unroutable-acked");
-    for profile in [unmarked(&entries), unmarked(&[])] {
-        let old = run(&broker.url, Some(&profile), &checks).await;
-        assert_eq!(old.exits(0).others(), [(ORDER, Verdict::Deviation)]);
-        assert!(old.screen()[0].contains(ORDER), "{}", old.out);
+    let old = run(&broker.url, Some(&unmarked(&entries)), &checks).await;
+    assert_eq!(old.exits(0).others(), [(ORDER, Verdict::Deviation)]);
+    assert!(old.screen()[0].contains(ORDER), "{}", old.out);
+    for profile in [
+        unmarked(&[]),
+        format!("edition = 3\n{}", unmarked(&entries)),
+    ] {
+        run(&broker.url, Some(&profile), &checks).await.exits(1);
     }
-    let new = "broker = 'B'\nedition = 3";
-    run(&broker.url, Some(new), &checks).await.exits(1);
 }
 
 #[tokio::test]
@@ -216,8 +218,8 @@ async fn a_lost_message_fails_a_run_without_a_profile() {
     tokio::join!(
         unacked,
         published(None, Verdict::Failed),
-        published(Some("broker = 'B'\nedition = 6"), Verdict::Failed),
-        published(Some("broker = 'B'\nedition = 5"), Verdict::NonStrict),
+        published(Some("broker = 'B'"), Verdict::Failed),
+        published(Some("broker = 'B'\nedition = 5"), Verdict::Failed),
     );
 }
 
@@ -294,11 +296,7 @@ async fn the_observer_reports_once_what_the_checks_overlook() {
         "{repeat}"
     );
 
-    for (profile, status) in [
-        ("broker = 'B'\nedition = 4", 0),
-        ("broker = 'B'\nedition = 5", 1),
-        (&found.profile, 0),
-    ] {
+    for (profile, status) in [("broker = 'B'\nedition = 4", 1), (&found.profile, 0)] {
         run(&broker.url, Some(profile), checks).await.exits(status);
     }
 }
@@ -384,17 +382,44 @@ async fn messages_are_at_risk_only_if_a_check_has_found_that() {
 }
 
 #[tokio::test]
-async fn a_loss_that_does_not_fail_the_run_is_on_the_first_screen() {
+async fn damage_fails_the_run_unless_the_profile_lists_the_check() {
     let at_most_once = misreads(|declare: &mut queue::Declare<'static>| {
         declare.arguments.remove("x-dead-letter-strategy");
     });
     let broker = broker([at_most_once]).await;
-    let found = run(&broker.url, None, &format!("--filter {NO_ROUTE}")).await;
+    let (checks, unaware) = (format!("--filter {NO_ROUTE}"), unmarked(&[]));
+    let (plain, old) = tokio::join!(
+        run(&broker.url, None, &checks),
+        run(&broker.url, Some(&unaware), &checks)
+    );
+    for found in [&plain, &old] {
+        let title = format!("failed: {NO_ROUTE}; messages are at risk");
+        assert_eq!(found.exits(1).screen(), [title], "{}", found.out);
+        found.says("\n  damage    a message is missing\n");
+        assert_eq!(found.json["damage"][NO_ROUTE], "missing");
+    }
+    run(&broker.url, Some(&plain.profile), &checks)
+        .await
+        .exits(0);
+}
 
-    let title = format!("extension: {NO_ROUTE}; messages are at risk");
-    assert_eq!(found.exits(0).screen(), [title], "{}", found.out);
-    found.says("\n  damage    a message is missing\n");
-    assert_eq!(found.json["damage"][NO_ROUTE], "missing");
+#[tokio::test]
+async fn a_culprit_gets_the_mark_of_the_check_that_needs_it() {
+    const CULPRIT: &str = "queue.declare/answered-with-name-and-counts";
+    let counts_nothing = rewrites(|ok: &mut queue::DeclareOk<'static>| ok.message_count = 0);
+    let broker = broker([counts_nothing]).await;
+    let checks = "--filter basic.ack/unacked-come-back-*";
+    let found = run(&broker.url, None, checks).await;
+
+    let title = format!("failed: {CULPRIT}; 2 more need it; messages are at risk");
+    assert_eq!(found.exits(1).screen(), [title], "{}", found.out);
+    assert_eq!(
+        found.json["damage"],
+        serde_json::json!({CULPRIT: "missing"})
+    );
+    run(&broker.url, Some(&found.profile), checks)
+        .await
+        .exits(0);
 }
 
 #[tokio::test]

@@ -1,4 +1,5 @@
-//! A run says so if a policy limits the broker's queues, and only then.
+//! A run says so if a policy limits the broker's queues, and only then. It gives a policy nothing
+//! to forward.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -135,4 +136,63 @@ async fn neither_a_fault_nor_a_default_is_taken_for_a_policy() {
         PUBLISHES.load(Ordering::Relaxed) > 1000,
         "nothing was tried"
     );
+}
+
+/// Runs commands under a policy for all queues and exchanges, which forwards to the queue `theirs`.
+/// They must pass, and leave that queue empty. Returns what they have said.
+async fn assert_nothing_is_forwarded(definition: &str, commands: &[&str]) -> String {
+    let broker = Broker::shared(Version::V4_3).await;
+    let vhost = broker.vhost("forwarding").await;
+    let name = &vhost.name;
+    let set_up = format!(
+        r#"[X, Q] = [rabbit_misc:r(<<"{name}">>, Kind, <<"theirs">>) || Kind <- [exchange, queue]],
+        rabbit_exchange:declare(X, fanout, true, false, false, [], <<"test">>),
+        rabbit_amqqueue:declare(Q, true, false, [], none, <<"test">>),
+        ok = rabbit_binding:add({{binding, X, <<>>, Q, []}}, <<"test">>),
+        ok = rabbit_policy:parse_set(<<"{name}">>, <<"all">>, <<".*">>, {definition:?}, <<"0">>, <<"all">>, <<"test">>)"#
+    );
+    broker.eval(&set_up.replace('\n', " ")).await;
+    let count = format!(
+        r#"{{ok, Q}} = rabbit_amqqueue:lookup(rabbit_misc:r(<<"{name}">>, queue, <<"theirs">>)), rabbit_amqqueue:stat(Q)"#
+    );
+
+    let mut all = String::new();
+    for command in commands {
+        let line = format!("{command} --timeout-factor=4 --url={}", vhost.uri);
+        let (status, said) = program(&Vec::from_iter(line.split_whitespace())).await;
+        assert_eq!(broker.eval(&count).await.trim(), "{ok,0,0}", "{command}");
+        assert_eq!(status, 0, "{said}");
+        all += &said;
+    }
+    all
+}
+
+#[tokio::test]
+async fn no_command_gives_a_policy_anything_to_forward() {
+    let definition = r#"{"dead-letter-exchange":"theirs","alternate-exchange":"theirs"}"#;
+    let commands = [
+        "--profile=rabbitmq-4.3 --filter basic.re* routing* exchange.* queue.arguments */max-length*",
+        "fuzz --conversations=8",
+        "compare --seed=0 --sequences=8 --accept-known --without=transient-queues",
+        // RabbitMQ quotes the override when it refuses the second declaration.
+        "compare --generator=0.1.7 --seed=120 --steps=1,27 --only=alternate-exchange",
+    ];
+    assert_nothing_is_forwarded(definition, &commands).await;
+}
+
+#[tokio::test]
+async fn what_needs_dead_letters_without_a_key_names_the_policy() {
+    let definition = r#"{"dead-letter-exchange":"","dead-letter-routing-key":"theirs"}"#;
+    let commands = [
+        "--profile=rabbitmq-4.3 --filter queue.arguments/dead-letter-*",
+        "compare --seed=0 --sequences=4 --only=dead-letters,reject,x-max-length",
+    ];
+    let said = assert_nothing_is_forwarded(definition, &commands).await;
+    let policy = "a policy sets dead-letter-routing-key to \"theirs\"\n";
+    assert!(
+        said.contains(&format!("not checked in full: {policy}")),
+        "{said}"
+    );
+    assert!(said.contains("\nleft out dead-letters: "), "{said}");
+    assert_eq!(said.matches(policy).count(), 2, "{said}");
 }

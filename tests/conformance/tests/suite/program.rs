@@ -4,9 +4,11 @@ use std::path::Path;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
+use amqp_conformance::cli::Arguments;
 use amqp_conformance::report::Report;
 use amqp_conformance::{Level, Verdict, checks};
 use amqp_tests::{Broker, Version};
+use clap::{Arg, CommandFactory as _};
 use tokio::io::{AsyncBufReadExt as _, BufReader, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};
@@ -56,6 +58,101 @@ async fn a_complaint_shows_no_password() {
         shown.extend(said.contains("xyzzy").then_some(said));
     }
     assert_eq!(shown, [""; 0]);
+}
+
+/// Each line has the options that a command needs, and the place for one more value.
+fn places_for_a_value() -> Vec<String> {
+    let mut places = Vec::from(
+        [
+            "--url=amqp://127.0.0.1:1 --filter queue.bind {}",
+            "--url=amqp://127.0.0.1:1 --level must {}",
+            "matrix {}",
+            "profile {}",
+            "client -- {}",
+        ]
+        .map(str::to_owned),
+    );
+    let program = Arguments::command();
+    for command in program.get_subcommands().chain([&program]) {
+        let (name, rest) = match command.get_name() {
+            "client" => ("client", "-- ./no-adapter"),
+            "document" => ("document", ""),
+            name @ ("matrix" | "profile") => (name, "no-result"),
+            name @ ("fuzz" | "compare" | "upgrade-check") => (name, "amqp://127.0.0.1:1"),
+            _ => ("", "--url=amqp://127.0.0.1:1"),
+        };
+        let options = command.get_arguments().filter_map(Arg::get_long);
+        for option in options.filter(|option| !["url", "with"].contains(option)) {
+            places.push(format!("{name} --{option}={{}} {rest}"));
+        }
+    }
+    places
+}
+
+/// What the program says, and the names of the files that it leaves.
+async fn traces(place: &str, value: &str, file: &str) -> String {
+    let directory = tempfile::tempdir().expect("a directory");
+    std::fs::write(directory.path().join("wrong"), file).expect("a file");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_amqp-conformance"));
+    let words = place.split_whitespace();
+    command.args(words.map(|word| word.replace("{}", value)));
+    let output = command.current_dir(&directory).output().await;
+    let Output { stdout, stderr, .. } = output.expect("the program runs");
+
+    let files = Vec::from_iter(std::fs::read_dir(&directory).expect("a directory"));
+    let said = String::from_utf8([stdout, stderr].concat()).expect("text");
+    format!("{place}: {said}{files:?}")
+}
+
+#[tokio::test]
+async fn no_option_shows_the_password_of_a_misplaced_url() {
+    let mut shown = Vec::new();
+    for place in places_for_a_value() {
+        for url in ["amqp://app:xyzzy@a..b", "app:xyzzy[,@a..b"] {
+            let traces = traces(&place, url, "").await;
+            shown.extend(traces.contains("xyzzy").then_some(traces));
+        }
+    }
+    assert_eq!(shown, [""; 0]);
+}
+
+#[tokio::test]
+async fn no_option_shows_the_content_of_a_wrong_file() {
+    let files = [
+        r#"{"users": [{"name": "app", "password_hash": "xyzzy"}]}"#,
+        r#"{"strict": "xyzzy, expected xyzzy", "queues": "xyzzy"}"#,
+        r#"{"results": [{"level": "xyzzy"}], "queues": [{"durable": "xyzzy"}]}"#,
+        r#""xyzzy""#,
+        "default_pass = xyzzy",
+        "xyzzy = 1",
+        "edition = 'xyzzy'",
+        "xyzzy = 1\nxyzzy = 2",
+    ];
+    let mut places = places_for_a_value();
+    let reads = [
+        "--profile",
+        "--accept=",
+        "--definitions",
+        "matrix {}",
+        "profile {}",
+    ];
+    places.retain(|place| reads.iter().any(|option| place.contains(option)));
+    for parameter in ["cacertfile", "verify=verify_none&certfile"] {
+        places.push(format!("--url=amqps://127.0.0.1:1?{parameter}={{}}"));
+    }
+
+    let mut shown = Vec::new();
+    for place in places {
+        for file in files {
+            let traces = traces(&place, "wrong", file).await;
+            shown.extend(traces.contains("xyzzy").then_some(traces));
+        }
+    }
+    assert_eq!(shown, [""; 0]);
+
+    let said = traces("--profile={}", "wrong", "broker = 'B'\nedition = 'ten'").await;
+    let error = "line 2, column 11: invalid type, expected a nonzero u32";
+    assert!(said.contains(error), "{said}");
 }
 
 #[tokio::test]
