@@ -301,7 +301,11 @@ async fn what_cannot_be_compared() {
         ("--accept amqp://app:xyzzy@host", 2, "not a URL"),
         ("--without queues", 2, "the features are quorum, "),
         (&stranger, 3, "refuses the user nobody"),
-        ("--seed 0 --steps 999", 1, "the run proves nothing"),
+        (
+            "--like 4.0 --seed 0 --steps 999",
+            1,
+            "the run proves nothing",
+        ),
         ("--generator 0.1.6", 2, "possible values: 0.1.7"),
     ] {
         let (status, text) = compare(&format!("{url} {options}")).await;

@@ -277,7 +277,7 @@ async fn lost_empty_bodies_fail_their_own_check_and_none_of_routing() {
     );
     assert_eq!(plain.exits(1).others(), [(EMPTY, Verdict::Failed)]);
     assert_eq!(unaware.exits(1).others(), [(EMPTY, Verdict::Failed)]);
-    assert_eq!(knows.exits(0).others(), [(EMPTY, Verdict::Deviation)]);
+    assert_eq!(knows.exits(1).others(), [(EMPTY, Verdict::Failed)]);
 }
 
 #[tokio::test]
@@ -408,7 +408,7 @@ async fn a_culprit_gets_the_mark_of_the_check_that_needs_it() {
     const CULPRIT: &str = "queue.declare/answered-with-name-and-counts";
     let counts_nothing = rewrites(|ok: &mut queue::DeclareOk<'static>| ok.message_count = 0);
     let broker = broker([counts_nothing]).await;
-    let checks = "--filter basic.ack/unacked-come-back-*";
+    let checks = "--filter */publishes-before-it-count */what-went-before-counts";
     let found = run(&broker.url, None, checks).await;
 
     let title = format!("failed: {CULPRIT}; 2 more need it; messages are at risk");
@@ -569,8 +569,8 @@ async fn a_default_exchange_that_creates_queues_fails_one_check() {
         (ORDER, "basic.ack 1"),
     ]);
     let found = run(&url, Some(&old), checks).await;
-    let others = found.exits(0).others();
-    assert_eq!(others, [(MISSING_QUEUE, Verdict::Deviation)]);
+    let others = found.exits(1).others();
+    assert_eq!(others, [(MISSING_QUEUE, Verdict::Failed)]);
     assert!(found.profile.contains("a new queue"), "{}", found.profile);
     // No other check passes only because its message was routed after all.
     let created = created.lock().expect("no panic");

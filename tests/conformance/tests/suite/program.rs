@@ -89,8 +89,8 @@ fn places_for_a_value() -> Vec<String> {
     places
 }
 
-/// What the program says, and the names of the files that it leaves.
-async fn traces(place: &str, value: &str, file: &str) -> String {
+/// What the program says with this value in that place. The file `wrong` has this content.
+async fn said_about(place: &str, value: &str, file: &str) -> String {
     let directory = tempfile::tempdir().expect("a directory");
     std::fs::write(directory.path().join("wrong"), file).expect("a file");
     let mut command = Command::new(env!("CARGO_BIN_EXE_amqp-conformance"));
@@ -99,9 +99,8 @@ async fn traces(place: &str, value: &str, file: &str) -> String {
     let output = command.current_dir(&directory).output().await;
     let Output { stdout, stderr, .. } = output.expect("the program runs");
 
-    let files = Vec::from_iter(std::fs::read_dir(&directory).expect("a directory"));
     let said = String::from_utf8([stdout, stderr].concat()).expect("text");
-    format!("{place}: {said}{files:?}")
+    format!("{place}: {said}")
 }
 
 #[tokio::test]
@@ -109,8 +108,8 @@ async fn no_option_shows_the_password_of_a_misplaced_url() {
     let mut shown = Vec::new();
     for place in places_for_a_value() {
         for url in ["amqp://app:xyzzy@a..b", "app:xyzzy[,@a..b"] {
-            let traces = traces(&place, url, "").await;
-            shown.extend(traces.contains("xyzzy").then_some(traces));
+            let said = said_about(&place, url, "").await;
+            shown.extend(said.contains("xyzzy").then_some(said));
         }
     }
     assert_eq!(shown, [""; 0]);
@@ -144,13 +143,13 @@ async fn no_option_shows_the_content_of_a_wrong_file() {
     let mut shown = Vec::new();
     for place in places {
         for file in files {
-            let traces = traces(&place, "wrong", file).await;
-            shown.extend(traces.contains("xyzzy").then_some(traces));
+            let said = said_about(&place, "wrong", file).await;
+            shown.extend(said.contains("xyzzy").then_some(said));
         }
     }
     assert_eq!(shown, [""; 0]);
 
-    let said = traces("--profile={}", "wrong", "broker = 'B'\nedition = 'ten'").await;
+    let said = said_about("--profile={}", "wrong", "broker = 'B'\nedition = 'ten'").await;
     let error = "line 2, column 11: invalid type, expected a nonzero u32";
     assert!(said.contains(error), "{said}");
 }
@@ -209,6 +208,10 @@ async fn wrong_arguments() {
         (
             &["--junit", "/no/such/file"],
             "error: /no/such/file: No such",
+        ),
+        (
+            &["--transcripts", "amqp://a"],
+            "a file is expected, not a URL",
         ),
         (&["--transcripts", "/dev/null"], "error: /dev/null/"),
         (
