@@ -117,7 +117,7 @@ async fn a_limit_is_no_fault_in_a_heavy_check() {
 async fn a_short_queue_excuses_a_backlog_only_on_rabbitmq() {
     for (product, expected) in [
         ("RabbitMQ", (0, Verdict::Informational)),
-        ("Other", (1, Verdict::Extension)),
+        ("Other", (1, Verdict::Failed)),
     ] {
         let short_queues = misreads(|declare: &mut queue::Declare<'static>| {
             let inserted = declare.arguments.insert("x-max-length", 1200);

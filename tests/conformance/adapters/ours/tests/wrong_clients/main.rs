@@ -77,10 +77,17 @@ fn the_observer_sees_a_stray_ack() -> Result<(), Failed> {
     Ok(())
 }
 
+/// These are of the level `should`, which does not excuse messages at risk.
+const GUARD_MESSAGES: [&str; 2] = [
+    "endings/ack-before-a-close-counts",
+    "endings/publish-on-a-closed-connection",
+];
+
 fn is_caught(client: &str, check: &str, found: &str, factor: &str) -> Result<(), Failed> {
     let (status, result) = run_one(check, factor, &[&this_program(), "--shim", client])?;
     let (verdict, expected_status) = match result.level {
         Level::Must | Level::RabbitMq => (Verdict::Failed, ExitCode::FAILURE),
+        Level::Should if GUARD_MESSAGES.contains(&check) => (Verdict::Failed, ExitCode::FAILURE),
         Level::Should => (Verdict::NonStrict, ExitCode::FAILURE),
         Level::Silent => (Verdict::Informational, ExitCode::SUCCESS),
     };
