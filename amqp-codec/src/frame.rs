@@ -15,9 +15,12 @@
 
 mod decoded;
 
+use core::fmt;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::content::ContentHeader;
+use crate::redacted::Length;
 use crate::{DecodeError, DecodeErrorKind, EncodeError, Limits, Method, MethodFields, MethodId};
 
 pub use decoded::DecodedFrame;
@@ -43,7 +46,7 @@ pub const FRAME_MIN_SIZE: u32 = 4096;
 pub(crate) const PREFIX: usize = 7;
 
 /// A frame whose payload has not been decoded. It can hold any type, channel and payload, including invalid ones.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct RawFrame<'a> {
     /// The frame type.
@@ -52,6 +55,17 @@ pub struct RawFrame<'a> {
     pub channel: u16,
     /// The bytes between the frame header and the frame-end octet.
     pub payload: &'a [u8],
+}
+
+/// Shows the length of the payload, which can be a password or a part of a message.
+impl fmt::Debug for RawFrame<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RawFrame")
+            .field("kind", &self.kind)
+            .field("channel", &self.channel)
+            .field("payload", &Length(self.payload.len()))
+            .finish()
+    }
 }
 
 impl<'a> RawFrame<'a> {
@@ -172,7 +186,7 @@ impl<'a> RawFrame<'a> {
 }
 
 /// A [`RawFrame`] that owns its payload, so that the frame can be stored or sent to another task.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub struct OwnedFrame {
     /// The frame type.
     pub kind: u8,
@@ -180,6 +194,17 @@ pub struct OwnedFrame {
     pub channel: u16,
     /// The bytes between the frame header and the frame-end octet.
     pub payload: Bytes,
+}
+
+/// Shows the length of the payload, which can be a password or a part of a message.
+impl fmt::Debug for OwnedFrame {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("OwnedFrame")
+            .field("kind", &self.kind)
+            .field("channel", &self.channel)
+            .field("payload", &Length(self.payload.len()))
+            .finish()
+    }
 }
 
 impl OwnedFrame {
@@ -311,7 +336,7 @@ fn check_oversized(kind: u8, size: u64, max: u32, limits: &Limits) -> Result<(),
 }
 
 /// A valid frame. It may borrow from the bytes that it was decoded from; [`into_owned`](Self::into_owned) copies them.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub enum Frame<'a> {
     /// A method.
@@ -337,6 +362,30 @@ pub enum Frame<'a> {
     },
     /// A heartbeat, on channel 0.
     Heartbeat,
+}
+
+/// Shows no secrets of a login, no body and no header values.
+impl fmt::Debug for Frame<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Method { channel, method } => f
+                .debug_struct("Method")
+                .field("channel", channel)
+                .field("method", method)
+                .finish(),
+            Self::Header { channel, header } => f
+                .debug_struct("Header")
+                .field("channel", channel)
+                .field("header", header)
+                .finish(),
+            Self::Body { channel, payload } => f
+                .debug_struct("Body")
+                .field("channel", channel)
+                .field("payload", &Length(payload.len()))
+                .finish(),
+            Self::Heartbeat => f.write_str("Heartbeat"),
+        }
+    }
 }
 
 impl Frame<'_> {

@@ -111,6 +111,7 @@ mod method;
 #[cfg(feature = "observer")]
 pub mod observer;
 mod primitive;
+mod redacted;
 pub mod routing;
 #[cfg(feature = "server")]
 pub mod server;

@@ -47,7 +47,7 @@ fn regression_limit(work: Work) -> f64 {
 }
 
 fn main() -> Result<ExitCode, Failure> {
-    let mut options = Options::parse();
+    let mut options = amqp_benches::command_line::parse::<Options>();
     if !options.bench {
         options.counted = 3_000;
     }

@@ -110,7 +110,7 @@ struct Cost {
 }
 
 fn main() -> Result<ExitCode, Failure> {
-    let mut options = Options::parse();
+    let mut options = amqp_benches::command_line::parse::<Options>();
     if !options.bench {
         options.timed = 20_000;
         options.counted = 5_000;

@@ -66,7 +66,7 @@ struct Options {
 }
 
 fn main() -> Result<ExitCode, Failure> {
-    let mut options = Options::parse();
+    let mut options = amqp_benches::command_line::parse::<Options>();
     if !options.bench {
         options.channels = 20;
         options.consumers = 20;

@@ -14,6 +14,7 @@
 
 pub mod blast;
 pub mod codec;
+pub mod command_line;
 pub mod load;
 pub mod measure;
 pub mod null_broker;

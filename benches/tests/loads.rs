@@ -286,3 +286,18 @@ fn every_program_tells_its_version() {
         );
     }
 }
+
+#[test]
+fn no_program_quotes_a_uri() {
+    for program in [
+        env!("CARGO_BIN_EXE_codec-load"),
+        env!("CARGO_BIN_EXE_load-socket"),
+        env!("CARGO_BIN_EXE_null-broker"),
+        env!("CARGO_BIN_EXE_scale-load"),
+    ] {
+        let mut command = std::process::Command::new(program);
+        let output = command.arg("amqp://app:xyzzy@127.0.0.1").output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(said.contains("URI") && !said.contains("xyzzy"), "{said}");
+    }
+}

@@ -256,6 +256,12 @@ id="two\u{1b}" key="jobs" error="no\n" body="tea\u{1b}"
         assert_eq!(run(arguments), (true, "1 replayed\n".into()));
         assert_eq!(lengths(), left);
     }
+
+    let mut misplaced = Command::new(env!("CARGO_BIN_EXE_parked"));
+    misplaced
+        .env("AMQP_URL", broker.url())
+        .args(["jobs", "--from", "amqp://app:xyzzy@127.0.0.1"]);
+    assert!(misplaced.output().unwrap().stderr.starts_with(b"usage"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -308,8 +308,8 @@ impl<M> Channel<M> {
     // ----- consuming -----
 
     /// Limits the total number of unsettled deliveries across all consumers of the channel (basic.qos with `global`). A
-    /// value of 0 means no limit. [`Consume::prefetch`] limits each consumer separately. Neither limit applies to
-    /// consumers without acks.
+    /// value of 0 means no limit. [`Consume::prefetch`] limits each consumer separately. Consumers without acks count
+    /// for neither limit, but RabbitMQ sends them nothing while the shared one is used up.
     ///
     /// Each consumer keeps its own limit beside this one, **100 by default**. For a shared limit
     /// above that, also raise the prefetch of each consumer.

@@ -21,12 +21,21 @@ pub struct Authenticator {
 }
 
 /// A challenge that the server sends during the login. The [`Authenticator`] answers it.
-#[derive(Debug)]
 pub enum Challenge {
     /// The server sent connection.start. Contains the mechanisms that the server offers, separated by spaces.
     Start(LongStr<'static>),
     /// The server sent connection.secure. Contains the challenge data for the chosen mechanism.
     Secure(LongStr<'static>),
+}
+
+/// Shows the length of the challenge data instead of the data.
+impl fmt::Debug for Challenge {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Start(mechanisms) => f.debug_tuple("Start").field(mechanisms).finish(),
+            Self::Secure(data) => write!(f, "Secure(<{} bytes>)", data.len()),
+        }
+    }
 }
 
 /// The answer to a [`Challenge`].

@@ -149,6 +149,8 @@ mod handshake;
 mod held_back;
 mod ids;
 mod input;
+#[cfg(feature = "serde")]
+mod json;
 mod login;
 mod methods;
 mod numbers;

@@ -8,6 +8,7 @@ use thiserror::Error;
 use super::header::{Announced, FIXED_FIELDS_LEN};
 use super::{BodyBuffers, RawProperties, SmallContent};
 use crate::basic::Properties;
+use crate::redacted::{Length, WithoutHeaderValues};
 use crate::{DecodeError, EncodeError, Limits, MethodId, ReplyCode, Table};
 
 /// Assembles contents from the frames received on one channel. A content is a message: a method, a content header and a
@@ -19,7 +20,6 @@ use crate::{DecodeError, EncodeError, Limits, MethodId, ReplyCode, Table};
 /// An assembled [`Content`] owns its bytes, and needs a single allocation if its body has at most
 /// [`SMALL_BODY`](Self::SMALL_BODY) bytes. Memory use grows with the bytes that have arrived, not with the body size
 /// that the header announces.
-#[derive(Debug)]
 pub struct Assembler<M> {
     state: State<M>,
     /// A reusable buffer for the content in progress. It holds the method's strings (see [`Self::start`]) and the
@@ -27,9 +27,26 @@ pub struct Assembler<M> {
     scratch: Vec<u8>,
 }
 
+/// Shows the method of the message in progress, but none of its bytes.
+impl<M: fmt::Debug> fmt::Debug for Assembler<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (method, large_body_len) = match &self.state {
+            State::Idle => (None, 0),
+            State::Header { method, .. } => (Some(method), 0),
+            State::Body {
+                method, large_body, ..
+            } => (Some(method), large_body.len()),
+        };
+        f.debug_struct("Assembler")
+            .field("method", &method)
+            .field("scratch", &Length(self.scratch.len()))
+            .field("large_body", &Length(large_body_len))
+            .finish_non_exhaustive()
+    }
+}
+
 /// The frame that the assembler expects next: a method (`Idle`), a content header or a body frame. The state `Body` is
 /// skipped if the header announces an empty body.
-#[derive(Debug)]
 enum State<M> {
     Idle,
     Header {
@@ -580,12 +597,12 @@ impl<M> Content<M> {
     }
 }
 
-/// Shows the length of the body instead of the body.
+/// Shows the length of the body and the names of the headers, but not their values.
 impl<M: fmt::Debug> fmt::Debug for Content<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Content")
             .field("method", &self.method)
-            .field("properties", &self.properties())
+            .field("properties", &WithoutHeaderValues(&self.properties()))
             .field("body_len", &self.body().len())
             .finish()
     }

@@ -1,3 +1,5 @@
+use core::fmt;
+
 use bytes::BufMut;
 use nom::Parser;
 use nom::combinator::map_res;
@@ -5,10 +7,11 @@ use nom::combinator::map_res;
 use super::RawProperties;
 use crate::basic::Properties;
 use crate::primitive::{Parsed, be_u16, be_u64, finish};
+use crate::redacted::WithoutHeaderValues;
 use crate::{DecodeError, DecodeErrorKind, EncodeError, MethodId};
 
 /// The payload of a header frame: the class, the length of the body, and the properties.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct ContentHeader<'a> {
     /// The class of the method that precedes the header. Only class 60 (`basic`) carries content, and it is the default.
@@ -17,6 +20,17 @@ pub struct ContentHeader<'a> {
     pub body_size: u64,
     /// The message's properties.
     pub properties: Properties<'a>,
+}
+
+/// Shows the names of the headers, but not their values.
+impl fmt::Debug for ContentHeader<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ContentHeader")
+            .field("class_id", &self.class_id)
+            .field("body_size", &self.body_size)
+            .field("properties", &WithoutHeaderValues(&self.properties))
+            .finish()
+    }
 }
 
 impl Default for ContentHeader<'_> {

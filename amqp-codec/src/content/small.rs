@@ -1,5 +1,8 @@
+use core::fmt;
+
 use super::SMALL_BODY;
 use super::header::{Announced, FIXED_FIELDS_LEN};
+use crate::redacted::Length;
 use crate::{Limits, MethodId};
 
 /// The header and the body of a small message whose frames have all arrived. Small means that the body is a single
@@ -7,10 +10,20 @@ use crate::{Limits, MethodId};
 ///
 /// [`Content::from_small`](super::Content::from_small) builds the same content as an [`Assembler`](super::Assembler)
 /// does, but keeps no state between frames.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub struct SmallContent<'a> {
     properties: &'a [u8],
     body: &'a [u8],
+}
+
+/// Shows lengths instead of the bytes.
+impl fmt::Debug for SmallContent<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SmallContent")
+            .field("properties", &Length(self.properties.len()))
+            .field("body", &Length(self.body.len()))
+            .finish()
+    }
 }
 
 impl<'a> SmallContent<'a> {

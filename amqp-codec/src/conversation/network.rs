@@ -8,15 +8,16 @@
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
-use core::mem;
+use core::{fmt, mem};
 
 use super::wire::Wire;
 use crate::ProtocolHeader;
 use crate::observer::{Delivery, Event, Publish, Side};
+use crate::redacted::Length;
 
 /// What a [`Workload`](super::Workload) asks you to do. Connections are numbered from 0, and no
 /// number is used twice.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub enum Action {
     /// Open this connection to the broker.
     Connect(usize),
@@ -27,6 +28,18 @@ pub enum Action {
     /// Kill the broker, and start it again with what it has stored. Then report the end of each
     /// stream. Until that end, pass on what the old broker has sent.
     Restart,
+}
+
+/// Does not show the bytes, because they contain the password.
+impl fmt::Debug for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Connect(number) => write!(f, "Connect({number})"),
+            Self::Send(number, bytes) => write!(f, "Send({number}, {:?})", Length(bytes.len())),
+            Self::Disconnect(number) => write!(f, "Disconnect({number})"),
+            Self::Restart => f.write_str("Restart"),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,10 +6,12 @@ mod formats;
 mod ser;
 
 use alloc::collections::BTreeSet;
+use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 
+use serde::de::{Expected, Unexpected};
 use serde::{Deserialize, Serialize};
 
 use super::{Table, Value};
@@ -53,7 +55,8 @@ impl Table<'_> {
     }
 }
 
-/// Why [`Table::from_serde`] or [`Table::to_serde`] failed. The message names the key.
+/// Why [`Table::from_serde`] or [`Table::to_serde`] failed. The message names the key, but
+/// not its value, unless a `Deserialize` of your own puts that into its error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SerdeError {
     message: String,
@@ -80,7 +83,7 @@ impl fmt::Display for SerdeError {
         for key in self.keys.iter().rev() {
             write!(f, "in {key:?}: ")?;
         }
-        // serde puts the names of unknown fields and variants into its messages as they are.
+        // serde puts the names of unknown fields into its messages as they are.
         self.message.chars().try_for_each(|char| match char {
             '"' | '\'' | '\\' => write!(f, "{char}"),
             _ => write!(f, "{}", char.escape_debug()),
@@ -96,10 +99,36 @@ impl serde::ser::Error for SerdeError {
     }
 }
 
+/// serde's own texts would quote the value, which can be that of a header.
 impl serde::de::Error for SerdeError {
     fn custom<T: fmt::Display>(message: T) -> Self {
         SerdeError::new(message)
     }
+
+    fn invalid_type(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
+        let found = without_value(found);
+        SerdeError::new(format!("invalid type: {found}, expected {expected}"))
+    }
+
+    fn invalid_value(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
+        let found = without_value(found);
+        SerdeError::new(format!("invalid value: {found}, expected {expected}"))
+    }
+
+    fn unknown_variant(_: &str, expected: &'static [&'static str]) -> Self {
+        SerdeError::new(format!("unknown variant, expected one of {expected:?}"))
+    }
+}
+
+fn without_value(found: Unexpected<'_>) -> Unexpected<'_> {
+    Unexpected::Other(match found {
+        Unexpected::Bool(_) => "boolean",
+        Unexpected::Unsigned(_) | Unexpected::Signed(_) => "integer",
+        Unexpected::Float(_) => "floating point",
+        Unexpected::Char(_) => "character",
+        Unexpected::Str(_) => "string",
+        other => return other,
+    })
 }
 
 /// How many more tables and arrays may be entered. serde recurses, so this limit protects the stack.

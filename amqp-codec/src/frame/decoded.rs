@@ -1,6 +1,7 @@
 //! The owned form of a decoded frame, and the conversions between the forms of a frame.
 
 use alloc::vec::Vec;
+use core::fmt;
 
 use bytes::Bytes;
 
@@ -18,7 +19,7 @@ use crate::{ContentHeader, DecodeError, EncodeError, Limits, Method};
 /// let decoded: DecodedFrame = encoded.into_decoded(&Limits::default()).unwrap();
 /// assert_eq!(decoded, select.into_owned());
 /// ```
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub enum DecodedFrame {
     /// A method.
     Method {
@@ -43,6 +44,13 @@ pub enum DecodedFrame {
     },
     /// A heartbeat, on channel 0.
     Heartbeat,
+}
+
+/// Shows the same as a [`Frame`].
+impl fmt::Debug for DecodedFrame {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.to_frame().fmt(f)
+    }
 }
 
 impl DecodedFrame {

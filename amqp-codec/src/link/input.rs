@@ -6,6 +6,7 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use crate::content::SmallContent;
 use crate::generated::grammar;
+use crate::redacted::Length;
 use crate::{DecodeError, Limits, Method, MethodId, ProtocolHeader, RawFrame, frame};
 
 /// Payloads of up to this many bytes are always copied. A larger payload may share the memory of the read buffer.
@@ -40,7 +41,7 @@ pub struct Input {
 }
 
 /// A decoded frame. Properties are left encoded, to keep the type small.
-#[derive(Debug, Clone, Copy)]
+#[derive(Clone, Copy)]
 pub enum InputFrame<'a> {
     /// A method that is not reported as [`Ack`](Self::Ack) or [`Content`](Self::Content).
     Method {
@@ -87,6 +88,55 @@ pub enum InputFrame<'a> {
     },
     /// A heartbeat.
     Heartbeat,
+}
+
+/// Shows lengths instead of the bytes of a message.
+impl fmt::Debug for InputFrame<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Method { channel, method } => f
+                .debug_struct("Method")
+                .field("channel", channel)
+                .field("method", method)
+                .finish(),
+            Self::Ack {
+                channel,
+                tag,
+                multiple,
+            } => f
+                .debug_struct("Ack")
+                .field("channel", channel)
+                .field("tag", tag)
+                .field("multiple", multiple)
+                .finish(),
+            Self::Content {
+                channel,
+                method,
+                content,
+            } => f
+                .debug_struct("Content")
+                .field("channel", channel)
+                .field("method", method)
+                .field("content", content)
+                .finish(),
+            Self::Header {
+                channel,
+                payload,
+                offset,
+            } => f
+                .debug_struct("Header")
+                .field("channel", channel)
+                .field("payload", &Length(payload.len()))
+                .field("offset", offset)
+                .finish(),
+            Self::Body { channel, payload } => f
+                .debug_struct("Body")
+                .field("channel", channel)
+                .field("payload", &Length(payload.len()))
+                .finish(),
+            Self::Heartbeat => f.write_str("Heartbeat"),
+        }
+    }
 }
 
 impl InputFrame<'_> {

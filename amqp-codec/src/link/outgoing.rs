@@ -182,7 +182,7 @@ impl Buf for Batch {
 
 /// The queued output of a channel that is sending a body of several frames. The backlog holds the rest of that body,
 /// and all later frames of the channel.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Backlog {
     pieces: VecDeque<Piece>,
     bytes: usize,
@@ -190,12 +190,21 @@ pub struct Backlog {
     reply_bytes: usize,
 }
 
-#[derive(Debug)]
 enum Piece {
     /// Complete frames. If they start a message, `mark` is the id that the caller passed to [`Outgoing::content`].
     Frames { bytes: Vec<u8>, mark: Option<u64> },
     /// A body that has not been split into frames yet.
     Body(Bytes),
+}
+
+/// Does not show the bytes, because they can contain messages and passwords.
+impl fmt::Debug for Backlog {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Backlog")
+            .field("bytes", &self.bytes)
+            .field("reply_bytes", &self.reply_bytes)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Backlog {
@@ -226,7 +235,6 @@ impl Backlog {
 /// To write a batch, call [`first_turn`](Self::first_turn) once, then [`next_turn`](Self::next_turn) until it returns
 /// `None`. Call [`pump`](Self::pump) for each channel that these functions return. Finally, call
 /// [`hand_out`](Self::hand_out) to take the batch.
-#[derive(Debug)]
 pub struct Outgoing {
     batch: Batch,
     /// The number of bytes in earlier batches.
@@ -248,6 +256,20 @@ pub struct Outgoing {
     sealed: bool,
     /// Bodies that are no longer needed, which are kept for the caller to drop outside of any lock.
     spent: Vec<Bytes>,
+}
+
+/// Does not show the bytes, because they can contain messages and passwords.
+impl fmt::Debug for Outgoing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Outgoing")
+            .field("batch", &self.batch)
+            .field("handed_out", &self.handed_out)
+            .field("backlogged", &self.backlogged)
+            .field("turns", &self.turns)
+            .field("limit", &self.limit)
+            .field("sealed", &self.sealed)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Outgoing {

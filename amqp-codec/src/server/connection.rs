@@ -68,6 +68,8 @@ pub struct Connection<D> {
     channels: BTreeMap<u16, Slot<D>>,
     /// The last number given to a channel or consumer, to tell it from earlier ones.
     last_serial: u64,
+    /// Counts the turns of consumers, to tell which has waited longest.
+    last_turn: u64,
     /// The connection's own request that the broker has to answer.
     request: Option<Request>,
     blocked: Option<Blocked>,
@@ -173,6 +175,7 @@ impl<D> Connection<D> {
             has_negotiated: false,
             channels: BTreeMap::new(),
             last_serial: 0,
+            last_turn: 0,
             request: None,
             blocked: None,
             counts: Counts::default(),

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::vec::Vec;
 
-use crate::ShortStr;
+use super::{Config, Quirk};
+use crate::{ShortStr, basic};
 
 /// The consumers of a channel.
 #[derive(Debug, Default)]
@@ -25,8 +26,12 @@ pub(super) struct Consumers {
 pub(super) struct Consumer {
     pub(super) tag: ShortStr<'static>,
     pub(super) no_ack: bool,
+    /// It gets nothing while the prefetch of the whole channel is used up.
+    obeys_channel_prefetch: bool,
     prefetch: u16,
     unsettled: usize,
+    /// The number of its last turn at the room of the connection; 0 if it has had none.
+    pub(super) last_turn: u64,
     /// The broker has accepted the consumer.
     pub(super) accepted: bool,
     /// A delivery found no room, and the broker expects [`Event::Room`](super::Event::Room).
@@ -41,6 +46,12 @@ impl Consumer {
     pub(super) fn wait(&self) {
         self.waits.store(true, Ordering::Relaxed);
     }
+
+    /// Puts the consumer behind all others of the connection, whose count of turns this is.
+    pub(super) fn take_turn(&mut self, last_turn: &mut u64) {
+        *last_turn = last_turn.saturating_add(1);
+        self.last_turn = *last_turn;
+    }
 }
 
 impl Consumers {
@@ -53,13 +64,23 @@ impl Consumers {
     }
 
     /// Adds a consumer whose tag is not in use. It has no room until it is accepted.
-    pub(super) fn insert(&mut self, serial: u64, tag: ShortStr<'static>, no_ack: bool) {
+    pub(super) fn insert(
+        &mut self,
+        serial: u64,
+        consume: &basic::Consume<'static>,
+        config: &Config,
+    ) {
+        let (tag, no_ack) = (consume.consumer_tag.clone(), consume.no_ack);
+        let waits_without_acks = config.imitates(Quirk::ChannelPrefetchHoldsNoAck)
+            && consume.queue != "amq.rabbitmq.reply-to";
         self.by_tag.insert(tag.clone(), serial);
         let consumer = Consumer {
             tag,
             no_ack,
+            obeys_channel_prefetch: !no_ack || waits_without_acks,
             prefetch: self.prefetch,
             unsettled: 0,
+            last_turn: 0,
             accepted: false,
             waits: AtomicBool::new(false),
             is_cancel_announced: false,
@@ -76,6 +97,10 @@ impl Consumers {
 
     pub(super) fn get(&self, serial: u64) -> Option<&Consumer> {
         self.by_serial.get(&serial)
+    }
+
+    pub(super) fn get_mut(&mut self, serial: u64) -> Option<&mut Consumer> {
+        self.by_serial.get_mut(&serial)
     }
 
     pub(super) fn remove(&mut self, serial: u64) -> Option<Consumer> {
@@ -117,9 +142,8 @@ impl Consumers {
         let below = |count: usize, limit: u16| limit == 0 || count < limit.into();
         consumer.accepted
             && !self.is_paused
-            && (consumer.no_ack
-                || below(consumer.unsettled, consumer.prefetch)
-                    && below(self.unsettled, self.channel_prefetch))
+            && (consumer.no_ack || below(consumer.unsettled, consumer.prefetch))
+            && (!consumer.obeys_channel_prefetch || below(self.unsettled, self.channel_prefetch))
     }
 
     /// Counts a delivery that the client must settle.

@@ -50,6 +50,9 @@ pub enum Event<D> {
         deliveries: Vec<D>,
     },
     /// The consumer can take deliveries again after it had no room, whichever call said so.
+    ///
+    /// Consumers share the output and the prefetch of their channel. Serve them in the order of
+    /// these events, and they take turns.
     Room {
         /// The consumer.
         consumer: ConsumerId,

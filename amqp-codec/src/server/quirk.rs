@@ -25,4 +25,9 @@ pub enum Quirk {
     /// A client's frame may exceed `frame_max` by the eight bytes around its payload. RabbitMQ
     /// allows this, and AMQPStorm 3.1.3 relies on it.
     FrameMaxCountsPayload,
+    /// A consumer with `no_ack` gets nothing while the prefetch of the whole channel is used up,
+    /// unless it consumes from `amq.rabbitmq.reply-to`.
+    ChannelPrefetchHoldsNoAck,
+    /// A heartbeat on a channel other than 0 gets 505 instead of 501.
+    HeartbeatOnChannelIsUnexpected,
 }

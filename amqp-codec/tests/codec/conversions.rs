@@ -247,3 +247,32 @@ fn invalid_properties_are_refused() {
     };
     assert!(serde_json::to_string(&malformed).is_err());
 }
+
+#[test]
+fn an_error_shows_no_value() {
+    #[derive(Debug, serde::Deserialize)]
+    enum Method {
+        Cash,
+    }
+
+    for (error, expected) in [
+        (
+            read::<u8>("4111").err(),
+            "invalid type: string, expected u8",
+        ),
+        (
+            read::<u8>(4111).err(),
+            "invalid value: integer, expected u8",
+        ),
+        (
+            read::<u8>(0.4111).err(),
+            "invalid type: floating point, expected u8",
+        ),
+        (
+            read::<Method>("4111").err(),
+            r#"unknown variant, expected one of ["Cash"]"#,
+        ),
+    ] {
+        assert_eq!(error, Some(format!("in \"it\": {expected}")));
+    }
+}

@@ -273,3 +273,56 @@ fn room_can_be_reserved_for_a_later_delivery() {
     assert!(matches!(session.event(), Event::Room { consumer: of } if of == consumer));
     assert_eq!(delivered(&mut session, consumer, 1), Delivered::Unsettled);
 }
+
+/// Serves each consumer that gets room until it has none. Counts the deliveries of each.
+fn serve_in_order(session: &mut Session, consumers: &[ConsumerId], counts: &mut [u32]) {
+    for event in session.events() {
+        if let Event::Room { consumer } = event {
+            let index = consumers.iter().position(|other| *other == consumer);
+            while !matches!(delivered(session, consumer, 0), Delivered::NoRoom(_)) {
+                counts[index.expect("one of the consumers")] += 1;
+            }
+        }
+    }
+}
+
+#[test]
+fn consumers_take_turns_at_the_prefetch_of_their_channel() {
+    let mut session = Session::open();
+    session.call(1, qos(1, true), basic::QosOk {});
+    let consumers = ["a", "b", "c"].map(|tag| session.consumer(1, consume(tag)));
+    for consumer in consumers {
+        while delivered(&mut session, consumer, 0) == Delivered::Unsettled {}
+    }
+
+    let mut counts = [0; 3];
+    for tag in 1..=30 {
+        session.send(1, ack(tag, false));
+        serve_in_order(&mut session, &consumers, &mut counts);
+    }
+    assert_eq!(counts, [10; 3]);
+}
+
+#[test]
+fn consumers_of_all_channels_take_turns_at_the_output() {
+    let mut session = Session::open_with(Config::default().output_max(4096));
+    let open = channel::Open::default();
+    session.call(2, open, channel::OpenOk::default());
+    let consumers = [(1, "a"), (1, "b"), (2, "c")].map(|(channel, tag)| {
+        let no_ack = basic::Consume {
+            no_ack: true,
+            ..consume(tag)
+        };
+        session.consumer(channel, no_ack)
+    });
+    for consumer in consumers {
+        while delivered(&mut session, consumer, 0) == Delivered::Settled(0) {}
+    }
+
+    let mut counts = [0; 3];
+    for _ in 0..3 {
+        session.output();
+        serve_in_order(&mut session, &consumers, &mut counts);
+    }
+    assert!(counts.iter().all(|count| *count > 0), "{counts:?}");
+}

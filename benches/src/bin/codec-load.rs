@@ -28,7 +28,7 @@ struct Options {
 }
 
 fn main() -> Result<(), Failure> {
-    let options = Options::parse();
+    let options = amqp_benches::command_line::parse::<Options>();
     let frames = codec::frames_a_pass(options.work);
     let mut job = options.coder.prepare(options.work);
     let mut pass = || match job.pass() {

@@ -37,7 +37,7 @@ struct Options {
 }
 
 fn main() -> io::Result<()> {
-    let options = Options::parse();
+    let options = amqp_benches::command_line::parse::<Options>();
     let plan = Plan {
         count: options.deliver_count,
         size: options.deliver_size,

@@ -102,7 +102,7 @@ fn main() -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let line = match Options::parse().load {
+    let line = match amqp_benches::command_line::parse::<Options>().load {
         Load::Publish {
             channels,
             traffic,

@@ -3,11 +3,10 @@
 use std::process::ExitCode;
 
 use amqp_benches::load::Failure;
-use amqp_benches::side_by_side::{self, Options};
-use clap::Parser;
+use amqp_benches::{command_line, side_by_side};
 
 fn main() -> Result<ExitCode, Failure> {
-    let reached = side_by_side::run(&Options::parse())?;
+    let reached = side_by_side::run(&command_line::parse())?;
     if reached {
         Ok(ExitCode::SUCCESS)
     } else {

@@ -17,7 +17,6 @@ pub mod socket;
 
 use std::time::Duration;
 
-use clap::Parser;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
@@ -39,7 +38,7 @@ pub fn program<F>(load: impl FnOnce(&'static Options, &'static Meter) -> F) -> R
 where
     F: Future<Output = Result<(), Failure>> + Send + 'static,
 {
-    let options = Box::leak(Box::new(Options::parse()));
+    let options = Box::leak(Box::new(crate::command_line::parse::<Options>()));
     if options.work == Work::InTurn {
         options.window = 1;
     }

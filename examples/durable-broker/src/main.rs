@@ -50,8 +50,19 @@ struct Options {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
-    match run(Options::parse()).await {
+    // The usual errors quote an argument, and a URI may have a password.
+    let has_uri = std::env::args_os().any(|argument| argument.to_string_lossy().contains("://"));
+    let done = match Options::try_parse() {
+        Ok(options) => run(options).await,
+        Err(error) if has_uri => Err(error.into()),
+        Err(error) => error.exit(),
+    };
+    match done {
         Ok(()) => ExitCode::SUCCESS,
+        Err(_) if has_uri => {
+            eprintln!("error: the arguments are a file and an address, not a URI");
+            ExitCode::FAILURE
+        }
         Err(error) => {
             eprintln!("error: {error}");
             ExitCode::FAILURE

@@ -140,3 +140,14 @@ async fn passes_the_must_checks_of_its_features() {
     let surprises: Vec<String> = surprises.map(report::failure).collect();
     assert!(surprises.is_empty(), "{}", surprises.join("\n"));
 }
+
+#[tokio::test]
+async fn a_misplaced_uri_is_not_shown() {
+    const URI: &str = "amqp://app:xyzzy@127.0.0.1";
+    for arguments in [["--listen", URI, "file"], ["--listen", "127.0.0.1:0", URI]] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_durable-broker"));
+        let output = command.args(arguments).output().await.expect("it starts");
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(said.contains("URI") && !said.contains("xyzzy"), "{said}");
+    }
+}

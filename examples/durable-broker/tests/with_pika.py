@@ -314,6 +314,22 @@ def turns():
         publish_until(7)
         assert "".join(tags) == "abcacac", tags
 
+        # So do queues whose consumers share the prefetch of a channel.
+        channel = broker.channel()
+        channel.basic_qos(prefetch_count=1, global_qos=True)
+        deliveries = []
+        for queue in "xy":
+            channel.queue_declare(queue)
+            for _ in range(4):
+                channel.basic_publish("", queue, b"")
+            channel.basic_consume(queue, lambda _, delivery, *__: deliveries.append(delivery))
+        for index in range(4):
+            while len(deliveries) <= index:
+                channel.connection.process_data_events(None)
+            channel.basic_ack(deliveries[index].delivery_tag)
+        queues = "".join(delivery.routing_key for delivery in deliveries[:4])
+        assert queues == "xyxy", queues
+
 
 def memory(mode, messages, size):
     """Publishes to a disk of 10 MB/s as fast as pika can, then consumes without a prefetch."""

@@ -124,14 +124,26 @@ impl Broker {
                 ..
             } => self.requeue(deliveries),
             Event::ChannelClosed { unsettled, .. } => self.requeue(unsettled),
-            // An acked message is dropped here. `Queue::deliver` notices cancelled consumers.
+            // An acked message is dropped here. `Event::Room` says who gets its room.
+            Event::Settled { .. } => return,
+            Event::Room { consumer } => return self.serve_queue_of(consumer),
+            // `Queue::deliver` notices cancelled consumers.
             _ => {}
         }
 
-        // The event may have added a message or a consumer, or made room for a delivery. A larger
-        // broker would visit only the queues that the event concerns.
+        // The event may have added a message or a consumer. A larger broker would visit only the
+        // queues that the event concerns.
         for (name, queue) in &mut self.queues {
             queue.deliver(name);
+        }
+    }
+
+    /// Consumers that share a prefetch take turns if they are served in the order of their events.
+    fn serve_queue_of(&mut self, id: ConsumerId) {
+        for (name, queue) in &mut self.queues {
+            if queue.consumers.iter().any(|consumer| consumer.id == id) {
+                queue.deliver(name);
+            }
         }
     }
 

@@ -53,9 +53,9 @@ impl Object {
         format!("`{}{key}` must be {expected}", self.path)
     }
 
-    /// The keys that nobody has taken, quoted.
-    pub(crate) fn rest(self) -> impl Iterator<Item = String> {
-        self.fields.into_iter().map(|(key, _)| format!("{key:?}"))
+    /// The keys that nobody has taken, with their values.
+    pub(crate) fn rest(self) -> impl Iterator<Item = (ShortStr<'static>, Value<'static>)> {
+        self.fields.into_iter()
     }
 }
 

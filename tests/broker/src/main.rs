@@ -6,7 +6,7 @@ mod program;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
-use program::{Task, say};
+use program::{Task, say, without_uri};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
@@ -18,7 +18,7 @@ async fn main() -> ExitCode {
         Err(error) => {
             say(&format!(
                 "{}\nTry --help.",
-                json::printable(&error.to_string())
+                json::printable(&without_uri(error.to_string()))
             ));
             return ExitCode::from(2);
         }

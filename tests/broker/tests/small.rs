@@ -21,6 +21,40 @@ async fn a_client_publishes_and_consumes() {
         .unwrap();
 }
 
+#[tokio::test]
+async fn queues_take_turns_at_a_shared_prefetch() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("amqp://{}", listener.local_addr().unwrap());
+    tokio::spawn(small::listen(listener));
+    let connection = Connection::open(url).await.unwrap();
+    let channel = connection.open_channel().await.unwrap();
+    channel.shared_prefetch(1).await.unwrap();
+    let consumer_of = async |queue: &'static str| {
+        channel
+            .queue_declare(QueueDeclare::new(queue))
+            .await
+            .unwrap();
+        for _ in 0..4 {
+            channel
+                .publish("", queue, Message::new(queue))
+                .await
+                .unwrap();
+        }
+        channel.consume(Consume::new(queue)).await.unwrap()
+    };
+    let mut a = consumer_of("a").await;
+    let mut b = consumer_of("b").await;
+
+    let mut bodies = Vec::new();
+    for _ in 0..4 {
+        let next = tokio::select! { next = a.next() => next, next = b.next() => next };
+        let delivery = next.unwrap().unwrap();
+        bodies.extend_from_slice(delivery.body());
+        delivery.ack().unwrap();
+    }
+    assert_eq!(bodies, b"abab");
+}
+
 async fn work(url: &str) {
     let connection = Connection::open(url).await.unwrap();
     let channel = connection.open_channel().await.unwrap();

@@ -58,10 +58,15 @@ async fn violations_on_v4_3() {
     violations(&Broker::shared(Version::V4_3).await, &DIFFERENCES).await;
 }
 
-/// The broker in memory refuses an unknown type of exchange as RabbitMQ does.
+/// The broker in memory answers a heartbeat on a channel and an unknown type of exchange as RabbitMQ
+/// does.
 #[tokio::test]
 async fn violations_in_memory() {
-    violations(&Broker::in_memory().await, &DIFFERENCES[4..]).await;
+    violations(
+        &Broker::in_memory().await,
+        &[DIFFERENCES[0], DIFFERENCES[4]],
+    )
+    .await;
 }
 
 #[test]

@@ -11,10 +11,19 @@ use crate::fields::{self, Field};
 const PREVIEW: usize = 32;
 
 /// A frame as a name and fields, in the order of the protocol. Fields that are not set are left out.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Described {
     name: String,
     fields: Vec<Field>,
+}
+
+/// Does not show the fields, which have header values and the beginning of a body.
+impl fmt::Debug for Described {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Described")
+            .field("name", &self.name)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Described {

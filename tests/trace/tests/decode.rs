@@ -247,3 +247,19 @@ fn a_malformed_proxy_header_is_an_invalid_frame() {
         assert_eq!(failure(stream, &[]), (String::new(), error));
     }
 }
+
+#[test]
+fn a_misplaced_uri_is_not_shown() {
+    for argument in [
+        "--frame-max=amqp://app:xyzzy@127.0.0.1",
+        "--json=amqp://app:xyzzy@127.0.0.1",
+        "app:xyzzy@127.0.0.1",
+    ] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_amqp-decode"));
+        let said = String::from_utf8(command.arg(argument).output().unwrap().stderr).unwrap();
+        assert!(
+            said.contains("not a URI") && !said.contains("xyzzy"),
+            "{said}"
+        );
+    }
+}

@@ -1,14 +1,16 @@
 //! The client's side of the handshake.
 
 use alloc::format;
+use core::fmt;
 
 use super::{HandshakeError, Negotiated, Shared, default_properties};
 use crate::connection::{Open, SecureOk, Start, StartOk, Tune};
 use crate::link::{Wanted, tune};
+use crate::redacted::Length;
 use crate::{Frame, LongStr, Method, ShortStr, Table, TooLong, short};
 
 /// The client's side of the handshake. The [module](super) shows the whole loop.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct ClientHandshake {
     properties: Table<'static>,
     locale: ShortStr<'static>,
@@ -17,8 +19,20 @@ pub struct ClientHandshake {
     shared: Shared,
 }
 
+/// Does not show the challenge of a login.
+impl fmt::Debug for ClientHandshake {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClientHandshake")
+            .field("properties", &self.properties)
+            .field("locale", &self.locale)
+            .field("wanted", &self.wanted)
+            .field("shared", &self.shared)
+            .finish_non_exhaustive()
+    }
+}
+
 /// What the caller of [`ClientHandshake::step`] must do next.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 #[allow(
     clippy::large_enum_variant,
@@ -38,8 +52,21 @@ pub enum ClientStep {
     Done(Negotiated),
 }
 
+/// Shows the length of a challenge instead of its bytes.
+impl fmt::Debug for ClientStep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Send(frame) => f.debug_tuple("Send").field(frame).finish(),
+            Self::Receive => f.write_str("Receive"),
+            Self::Login(start) => f.debug_tuple("Login").field(start).finish(),
+            Self::Challenge(bytes) => write!(f, "Challenge({:?})", Length(bytes.len())),
+            Self::Done(negotiated) => f.debug_tuple("Done").field(negotiated).finish(),
+        }
+    }
+}
+
 /// What the client waits for.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 enum State {
     Start,
     Login(Start<'static>),

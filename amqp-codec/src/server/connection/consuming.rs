@@ -99,8 +99,7 @@ impl<D> Connection<D> {
             return Err(Fault::new(ReplyCode::NOT_ALLOWED, "too many consumers"));
         }
         self.counts.consumers = self.counts.consumers.saturating_add(1);
-        let (tag, no_ack) = (tag.clone(), consume.no_ack);
-        channel.consumers.insert(serial, tag, no_ack);
+        channel.consumers.insert(serial, &consume, &self.config);
         channel.request = Some(request);
         let consumer = ConsumerId {
             channel: channel.id,

@@ -42,12 +42,16 @@ impl<D> Connection<D> {
 
     /// Takes the room for a delivery, and returns what [`ask_for_room`](Self::ask_for_room) does.
     fn take_room(&mut self, consumer: ConsumerId, body_len: usize) -> Option<bool> {
-        let has_room: bool = self.ask_for_room(consumer, body_len)?;
+        if !self.ask_for_room(consumer, body_len)? {
+            return Some(false);
+        }
         let consumers = &mut by_id(&mut self.channels, consumer.channel)?.consumers;
-        if has_room && !consumers.get(consumer.serial)?.no_ack {
+        let to = consumers.get_mut(consumer.serial)?;
+        to.take_turn(&mut self.last_turn);
+        if !to.no_ack {
             consumers.delivered(consumer.serial);
         }
-        Some(has_room)
+        Some(true)
     }
 
     /// Delivers a message to a consumer, if it has room.
@@ -228,23 +232,46 @@ impl<D> Connection<D> {
         {
             return;
         }
-        let mut gained: Vec<(ChannelId, Vec<u64>)> = Vec::new();
+        let mut gained = Vec::new();
         for slot in self.channels.values_mut() {
-            if let Slot::Open(channel) = slot {
-                gained.push((channel.id, channel.consumers.all_that_gain_room()));
+            if let Slot::Open(open) = slot {
+                gained.extend(ids(open.id, open.consumers.all_that_gain_room()));
             }
         }
-        for (channel, serials) in gained {
-            self.have_room(channel, serials);
-        }
+        self.announce_room(gained);
     }
 
     pub(super) fn have_room(&mut self, channel: ChannelId, serials: Vec<u64>) {
-        self.to_poll |= !serials.is_empty();
-        let consumers = serials
-            .into_iter()
-            .map(|serial| ConsumerId { channel, serial });
-        self.events
-            .extend(consumers.map(|consumer| Event::Room { consumer }));
+        if !serials.is_empty() {
+            self.announce_room(ids(channel, serials).collect());
+        }
     }
+
+    /// The first consumer may take all the room that they share, so the one whose last turn is the
+    /// oldest comes first.
+    fn announce_room(&mut self, mut consumers: Vec<ConsumerId>) {
+        consumers.sort_by_cached_key(|consumer| {
+            let channel = self.find(consumer.channel)?;
+            Some(channel.consumers.get(consumer.serial)?.last_turn)
+        });
+        // This is its turn, even if the broker gives the room to another consumer of its queue.
+        if let Some(first) = consumers.first()
+            && let Some(channel) = by_id(&mut self.channels, first.channel)
+            && let Some(first) = channel.consumers.get_mut(first.serial)
+        {
+            first.take_turn(&mut self.last_turn);
+        }
+
+        self.to_poll |= !consumers.is_empty();
+        let events = consumers
+            .into_iter()
+            .map(|consumer| Event::Room { consumer });
+        self.events.extend(events);
+    }
+}
+
+fn ids(channel: ChannelId, serials: Vec<u64>) -> impl Iterator<Item = ConsumerId> {
+    serials
+        .into_iter()
+        .map(move |serial| ConsumerId { channel, serial })
 }

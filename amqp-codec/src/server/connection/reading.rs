@@ -4,9 +4,9 @@ use std::string::ToString;
 
 use super::{Blocked, Connection, Phase, Stall, open, put};
 use crate::link::{Input, InputError, InputFrame};
-use crate::server::Ended;
 use crate::server::fault::Fault;
-use crate::{MethodId, ReplyCode, connection, frame};
+use crate::server::{Ended, Quirk};
+use crate::{DecodeErrorKind, MethodId, ReplyCode, connection, frame};
 
 impl<D> Connection<D> {
     /// Handles the next frame. False if there is none, or if it has to wait.
@@ -125,6 +125,12 @@ impl<D> Connection<D> {
     /// connection without connection.close.
     fn undecodable(&mut self, error: InputError, method: Option<MethodId>) {
         let fault = match error {
+            InputError::Decode(error)
+                if matches!(error.kind, DecodeErrorKind::HeartbeatChannel(_))
+                    && self.config.imitates(Quirk::HeartbeatOnChannelIsUnexpected) =>
+            {
+                Fault::new(ReplyCode::UNEXPECTED_FRAME, "type 8, all octets = <<>>")
+            }
             InputError::Decode(error) => Fault::from(error),
             error => Fault::new(ReplyCode::FRAME_ERROR, error.to_string()),
         };

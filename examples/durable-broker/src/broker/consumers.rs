@@ -1,6 +1,6 @@
 //! Who consumes from which queue, and whose turn it is. None of this outlives the process.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use amqp_codec::server::{ConsumerId, Reservation};
@@ -32,6 +32,8 @@ pub(super) struct Consumers {
     last_position: Position,
     /// The queues that have gained a message, or a consumer with room.
     woken: BTreeSet<QueueId>,
+    /// The same in the order of their events, so that queues take turns at room that they share.
+    woken_in_order: VecDeque<QueueId>,
 }
 
 impl Consumers {
@@ -74,7 +76,9 @@ impl Consumers {
     }
 
     pub(super) fn wake(&mut self, queue: QueueId) {
-        self.woken.insert(queue);
+        if self.woken.insert(queue) {
+            self.woken_in_order.push_back(queue);
+        }
     }
 
     pub(super) fn wake_queue_of(&mut self, id: ConsumerId) {
@@ -84,7 +88,9 @@ impl Consumers {
     }
 
     pub(super) fn next_woken(&mut self) -> Option<QueueId> {
-        self.woken.pop_first()
+        let queue = self.woken_in_order.pop_front()?;
+        self.woken.remove(&queue);
+        Some(queue)
     }
 
     /// Asks the queue's consumers in turn for room. Each that has none sends `Event::Room` later.

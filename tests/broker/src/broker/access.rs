@@ -107,6 +107,13 @@ impl Users {
         );
     }
 
+    /// Takes away the permissions that name this virtual host.
+    pub(crate) fn revoke(&mut self, name: &str, host: &str) {
+        if let Some(user) = self.0.get_mut(name) {
+            user.permissions.remove(host);
+        }
+    }
+
     pub(crate) fn has(&self, name: &str) -> bool {
         self.0.contains_key(name)
     }

@@ -23,7 +23,7 @@ pub struct Builder {
     hosts: Vec<String>,
     definitions: Definitions,
     memory_max: usize,
-    transaction_messages_max: usize,
+    transaction_messages_max: Option<usize>,
     version: Version,
     permitted: Vec<DeprecatedFeature>,
     tls: Option<Tls>,
@@ -65,7 +65,7 @@ impl Broker {
             hosts: vec!["/".to_owned()],
             definitions: Definitions::default(),
             memory_max: 1 << 30,
-            transaction_messages_max: usize::MAX,
+            transaction_messages_max: None,
             version: Version::default(),
             permitted: Vec::new(),
             tls: None,
@@ -180,14 +180,14 @@ impl Builder {
         self
     }
 
-    /// Limits the publishes of one transaction, like `channel_tx_message_max` of RabbitMQ 4.3.6,
-    /// which is 10,000 there. By default there is no limit, whatever the [`version`](Self::version).
+    /// Limits the publishes of one transaction, like `channel_tx_message_max` of RabbitMQ 4.3.6.
+    /// Default: 10,000 as [`Version::V4_3`], and no limit as any other version.
     ///
     /// The first publish above the limit closes its channel with 406, and the transaction is
     /// discarded. Unroutable messages count, and acks do not. A commit or a rollback starts the
     /// count again. A limit of 0 refuses every publish in a transaction.
     pub fn transaction_messages_max(mut self, max: usize) -> Self {
-        self.transaction_messages_max = max;
+        self.transaction_messages_max = Some(max);
         self
     }
 
@@ -236,10 +236,13 @@ impl Builder {
         self.start_with(OnUndecided::SkipPolicy).await
     }
 
-    async fn start_with(self, on_undecided: OnUndecided) -> io::Result<(Broker, Vec<String>)> {
+    async fn start_with(mut self, on_undecided: OnUndecided) -> io::Result<(Broker, Vec<String>)> {
         let listener = TcpListener::bind(self.address).await?;
         let address = listener.local_addr()?;
         let secure = self.tls.is_some();
+        if self.version.rules().checks_imports {
+            self.definitions.leave_out_refused(&mut self.users);
+        }
         let mut shared = Shared::new(
             self.config,
             self.users,
@@ -248,7 +251,9 @@ impl Builder {
             self.version,
             &self.permitted,
         );
-        shared.transaction_messages_max = self.transaction_messages_max;
+        if let Some(max) = self.transaction_messages_max {
+            shared.transaction_messages_max = max;
+        }
         let shared = Arc::new(shared);
         let left_out = self.definitions.apply(&shared, on_undecided);
         let left_out =

@@ -86,7 +86,7 @@ impl Shared {
             last_connection: AtomicU64::new(0),
             gauge,
             memory_max,
-            transaction_messages_max: usize::MAX,
+            transaction_messages_max: version.rules().transaction_messages_max,
             blocks: Mutex::default(),
             is_low_on_disk: AtomicBool::new(false),
             timer,
@@ -272,8 +272,12 @@ fn with_compatibility(
     // Some faults and versions confirm before they return.
     config.quirks.push(Quirk::ConfirmsBeforeReturn);
     config.quirks.extend(version.rules().quirks);
-    config.quirks.push(Quirk::FrameMaxCountsPayload);
-    if version.rules().refuses_deprecated && !permitted.contains(&DeprecatedFeature::GlobalQos) {
+    config.quirks.extend([
+        Quirk::FrameMaxCountsPayload,
+        Quirk::ChannelPrefetchHoldsNoAck,
+        Quirk::HeartbeatOnChannelIsUnexpected,
+    ]);
+    if version.denies(DeprecatedFeature::GlobalQos, permitted) {
         config.quirks.push(Quirk::QosIgnoresGlobal);
     }
     config.frame_min = config.frame_min.max(version.rules().frame_min);

@@ -194,7 +194,7 @@ fn short(object: &mut Object, key: &str) -> Result<Option<ShortStr<'static>>, St
 /// Fails if a key was not read.
 pub(super) fn finish(request: Object) -> Result<(), String> {
     match request.rest().next() {
-        Some(key) => Err(format!("the command does not take the key {key}")),
+        Some((key, _)) => Err(format!("the command does not take the key {key:?}")),
         None => Ok(()),
     }
 }

@@ -1,7 +1,8 @@
 //! The command line.
 
+use std::ffi::OsString;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use amqp_broker::{DeprecatedFeature, Version};
 use lexopt::Arg::{Long, Short, Value};
@@ -110,6 +111,21 @@ impl Options {
     /// A host and a port.
     pub(super) fn address(&self) -> (String, u16) {
         self.address.clone().unwrap_or_else(|| loopback(5672))
+    }
+}
+
+/// Replaces an error if an argument looks like a URI, because the error may quote its password.
+pub(crate) fn without_uri(error: String) -> String {
+    let is_uri = |argument: OsString| {
+        let text = argument.to_string_lossy();
+        let has_login = text
+            .split_once(':')
+            .is_some_and(|(_, rest)| rest.contains('@'));
+        (text.contains("://") || has_login) && !Path::new(&argument).exists()
+    };
+    match std::env::args_os().skip(1).any(is_uri) {
+        true => "an argument is an address, a file or a name, not a URI".to_owned(),
+        false => error,
     }
 }
 

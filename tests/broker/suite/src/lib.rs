@@ -16,7 +16,6 @@ const PASSES: &[&str] = &[
     "field-table/value-cut-off-refused",
     "framing/body-on-channel-0",
     "framing/header-on-channel-0",
-    "framing/heartbeat-on-channel-1",
     "framing/unknown-class",
     "framing/unknown-method",
     "handshake/channel-before-open",

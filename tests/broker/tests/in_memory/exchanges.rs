@@ -108,3 +108,49 @@ async fn other_versions_lack_these_types() {
         assert!(error.contains("unknown exchange type"), "{error}");
     }
 }
+
+#[tokio::test]
+async fn a_timestamp_in_a_header_counts_in_milliseconds() {
+    use amqp_broker::codec::Value::{I64, Timestamp, Void};
+
+    for version in [Version::V4_0, Version::V4_3] {
+        for (bound, header, is_routed) in [
+            (Timestamp(5), Timestamp(5), false),
+            (Timestamp(0), Timestamp(0), true),
+            (Timestamp(5000), Timestamp(5), true),
+            (I64(5000), Timestamp(5), true),
+            (Timestamp(5), I64(5), true),
+            (Timestamp(u64::MAX), Timestamp(u64::MAX), false),
+            (Void, Timestamp(u64::MAX), true),
+        ] {
+            let case = format!("{version}: {bound:?} and {header:?}");
+            let (_broker, channel) = start(version, "headers").await.unwrap();
+            let binding = Binding::queue("orders").to("one").argument("at", bound);
+            channel.bind(binding).await.unwrap();
+            let outcome = send(&channel, "", Message::new("tea").header("at", header)).await;
+            assert_eq!(matches!(outcome, Outcome::Acked), is_routed, "{case}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_topic_binding_of_4_3_has_at_most_two_hashes() {
+    let text = "Topic binding key '#.a.#.#' uses 3 '#' wildcards, at most 2 are allowed";
+    for (version, kind, key, is_refused) in [
+        (Version::V4_3, "topic", "#.a.#.#", true),
+        (Version::V4_3, "topic", "#.#.a#", false),
+        (Version::V4_3, "direct", "#.a.#.#", false),
+        (Version::V4_0, "topic", "#.a.#.#", false),
+    ] {
+        let (_broker, channel) = start(version, kind).await.unwrap();
+        let bound = channel
+            .bind(Binding::queue("orders").to("one").key(key))
+            .await;
+        let has_text = bound.err().map(|error| format!("{error:#}").contains(text));
+        assert_eq!(
+            has_text,
+            is_refused.then_some(true),
+            "{version} {kind} {key}"
+        );
+    }
+}

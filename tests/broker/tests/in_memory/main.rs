@@ -10,3 +10,4 @@ mod exchanges;
 mod other_brokers;
 mod outages;
 mod publishes;
+mod shared_prefetch;

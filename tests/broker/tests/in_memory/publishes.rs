@@ -225,16 +225,16 @@ async fn a_reply_address_is_a_queue_only_on_4_3() {
 
 /// The text, and what counts, are those of RabbitMQ 4.3.6.
 #[tokio::test]
-async fn a_transaction_has_a_limit_only_on_request() {
-    let text = "transaction has reached the maximum of 2 uncommitted publishes";
+async fn a_transaction_has_the_limit_of_its_version_or_of_the_builder() {
     // `p` publishes, `u` does so without a route, `c` commits and `r` rolls back.
-    for (max, steps, is_refused, ready) in [
-        (Some(2), "ppcpprpp".to_owned(), false, 4),
-        (Some(2), "pcppp".to_owned(), true, 1),
-        (Some(2), "uup".to_owned(), true, 0),
-        (None, "p".repeat(10_001), false, 10_001),
+    for (version, max, steps, is_refused, ready) in [
+        (Version::V4_3, Some(2), "ppcpprpp".to_owned(), false, 4),
+        (Version::V4_3, Some(2), "pcppp".to_owned(), true, 1),
+        (Version::V4_3, Some(2), "uup".to_owned(), true, 0),
+        (Version::V4_3, None, "p".repeat(10_001), true, 0),
+        (Version::V4_0, None, "p".repeat(10_001), false, 10_001),
     ] {
-        let mut builder = Broker::builder().version(Version::V4_3);
+        let mut builder = Broker::builder().version(version);
         if let Some(max) = max {
             builder = builder.transaction_messages_max(max);
         }
@@ -263,7 +263,9 @@ async fn a_transaction_has_a_limit_only_on_request() {
             .await
             .err()
             .map(|error| format!("{error:?}"));
-        let has_text = error.map(|error| error.contains(text));
+        let max = max.unwrap_or(10_000);
+        let text = format!("transaction has reached the maximum of {max} uncommitted publishes");
+        let has_text = error.map(|error| error.contains(&text));
         assert_eq!(has_text, is_refused.then_some(true), "{steps}");
         assert_eq!(broker.queue("orders").ready(), ready, "{steps}");
     }

@@ -241,8 +241,7 @@ async fn all_that_is_not_honoured_is_named() {
             {"name": "b", "password_hash": "c2VjcmV0", "hashing_algorithm": "bcrypt"},
         ],
         "permissions": [all("nobody", "/", ""), all("a", "nowhere", ""), all("a", "/", "^(?!amq)")],
-        "topic_permissions": [{"user": "a", "vhost": "/", "exchange": "amq.topic"}],
-        "global_parameters": [{"name": "mqtt_port_to_vhost_mapping"}],
+        "topic_permissions": [{"user": "a", "vhost": "/", "exchange": "amq.topic", "write": "^a", "read": ".*"}],
         "parameters": [{"vhost": "/", "component": "shovel", "name": "s", "value": {"src-uri": "amqp://a:secret@b"}}],
         "policies": [
             {"vhost": "/", "name": "p", "pattern": "", "definition": {"federation-upstream": "u", "max-length": 1}},
@@ -251,7 +250,7 @@ async fn all_that_is_not_honoured_is_named() {
         "exchanges": [{"vhost": "/", "name": "later\u{1b}[2J", "type": "x-delayed-message\u{1b}[2J"}],
         "queues": [{"vhost": "/", "name": "q", "durabel": false}, {"vhost": "nowhere", "name": "q"}],
         "bindings": [{"vhost": "/", "source": "gone", "destination": "q", "destination_type": "queue"}],
-        "shovels": [],
+        "shovels": [{}],
     });
     let expected = [
         r#"virtual host "/": limits"#,
@@ -263,7 +262,6 @@ async fn all_that_is_not_honoured_is_named() {
         r#"permissions of "a" in "nowhere": there is no such virtual host"#,
         r#"permissions of "a" in "/": a pattern is not supported"#,
         r#"topic permissions of "a" for "amq.topic" in "/""#,
-        r#"global parameter "mqtt_port_to_vhost_mapping""#,
         r#"parameter "s" in "/": the component "shovel""#,
         r#"policy "recursive" in "/": the pattern is not supported"#,
         r#"queue "q" in "/": unknown keys: "durabel""#,

@@ -5,6 +5,7 @@
 mod command_line;
 mod commands;
 mod definitions;
+mod import;
 mod manual;
 mod patterns;
 
@@ -95,10 +96,16 @@ impl Program {
 }
 
 #[tokio::test]
-async fn a_uri_in_place_of_an_address_is_not_shown() {
+async fn a_misplaced_uri_is_not_shown() {
     for arguments in [
         "amqp://app:xyzzy@127.0.0.1:0",
         "0 amqp://127.0.0.1?password=xyzzy",
+        "0 --definitions amqp://app:xyzzy@127.0.0.1",
+        "0 --definitions=app:xyzzy@127.0.0.1",
+        "0 --rabbitmq amqp://app:xyzzy@127.0.0.1",
+        "0 --permit amqp://app:xyzzy@127.0.0.1",
+        "0 --memory-max=amqp://app:xyzzy@127.0.0.1",
+        "0 --log=amqp://app:xyzzy@127.0.0.1",
     ] {
         let output = spawn(arguments).wait_with_output().await.unwrap();
         let said = String::from_utf8(output.stderr).unwrap();

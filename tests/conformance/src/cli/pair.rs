@@ -19,8 +19,6 @@ use crate::target::Target;
 /// The environment variable with the password for a URL of `--with` that has none.
 pub(super) const WITH_PASSWORD: &str = "AMQP_CONFORMANCE_WITH_PASSWORD";
 const ACCEPT_MAX_MIB: u64 = 1;
-/// The default of `channel_tx_message_max`, which came with RabbitMQ 4.3.6.
-const TRANSACTION_MESSAGES_MAX: usize = 10_000;
 
 #[derive(Debug, Args)]
 pub(super) struct Pair {
@@ -69,11 +67,7 @@ impl Pair {
 
     /// The broker in memory that `--like` asks for.
     pub(super) fn imitation(&self) -> Builder {
-        let builder = amqp_broker::Broker::builder().version(self.like());
-        match self.like() {
-            Version::V4_3 => builder.transaction_messages_max(TRANSACTION_MESSAGES_MAX),
-            _ => builder,
-        }
+        amqp_broker::Broker::builder().version(self.like())
     }
 
     pub(super) fn accepted(&self) -> Result<Vec<Kind>, Complaint> {

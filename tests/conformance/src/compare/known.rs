@@ -23,7 +23,7 @@ struct Bug {
 }
 
 /// docs/broker-bugs.md has the shortest sequence of each.
-const BUGS: [Bug; 12] = [
+const BUGS: [Bug; 11] = [
     Bug {
         text: "a consumer is served with the priority of a cancelled one with its tag",
         kinds: &["order:quorum+same-tag+x-priority"],
@@ -35,11 +35,6 @@ const BUGS: [Bug; 12] = [
         text: "a consumer with the tag of a cancelled one gets more than its prefetch",
         kinds: &["messages:prefetch+same-tag", "order:prefetch+same-tag"],
         fits: |evidence| evidence.favours_reused_tag() || evidence.swaps_with_reused_tag(),
-    },
-    Bug {
-        text: "a headers exchange does not match equal timestamps",
-        kinds: &["messages:headers-exchanges+own-value+timestamps"],
-        fits: |evidence| evidence.leaves_bound_timestamp_unrouted(),
     },
     Bug {
         text: "541 if a channel has used a queue whose name a queue of another type has now",
@@ -180,14 +175,6 @@ impl Evidence<'_> {
         Consumer::of(lane).is_some_and(|Consumer { queue, .. }| {
             self.has_move(&format!("watcher: basic.consume queue={queue:?}"))
         })
-    }
-
-    /// The message must have come back, or else it is lost in another way.
-    fn leaves_bound_timestamp_unrouted(&self) -> bool {
-        let publish = self.last_move();
-        let is_bound = number_after(" own-value=Timestamp(", publish)
-            .is_some_and(|time| self.has_move(&format!(r#"{{"own-value"=Timestamp({time})}}"#)));
-        is_bound && self.found().contains(" back with 312 ")
     }
 
     /// A consumer with a reused tag gets more, and no message is missing or comes twice.

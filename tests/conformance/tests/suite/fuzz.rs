@@ -104,7 +104,7 @@ async fn a_right_broker_passes() {
     for (options, sum) in [
         ("--conversations 2 --seconds 600", ": 2 passed, 0 failed\n"),
         (
-            "--choices= --conversations 24 --violations --exclude UnknownExchangeType",
+            "--choices= --conversations 24 --violations --exclude HeartbeatOnChannel,UnknownExchangeType",
             ": 24 passed, 0 failed; violations answered correctly: 24\n",
         ),
     ] {

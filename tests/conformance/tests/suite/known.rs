@@ -1,10 +1,10 @@
 //! `compare` marks and accepts the known bugs of RabbitMQ 4.3, and nothing that is merely like them.
 
 use amqp_broker::{Broker, Version};
-use amqp_codec::{Method, MethodId, ReplyCode, basic, connection, queue, short, table};
+use amqp_codec::{Method, MethodId, ReplyCode, basic, connection, short};
 use amqp_tests::wrong::{
-    Fault, Unit, cuts_instead_of, drops, frames, method_frame, misreads, nothing,
-    rewrites_properties, serve, server,
+    Fault, Unit, cuts_instead_of, drops, frames, method_frame, nothing, rewrites_properties, serve,
+    server,
 };
 use futures_util::future::join_all;
 
@@ -16,8 +16,6 @@ const REPLY_TO: &str = "--seed=4243488353 --steps=10 --only=other-properties,str
 const LONG_NAME: &str = "--seed=4215470556 --steps=344,345,346 --only=";
 const SAME_TAG: &str =
     "--seed=4243488388 --steps=1,2,3,8,10,15,17,18,19,20,22,23 --only=prefetch,reject,same-tag";
-const TIMESTAMP: &str = "--seed=4243488301 --steps=171,172,173,174 \
-    --only=binding-arguments,headers,headers-exchanges,mandatory,rare-types,timestamps";
 
 /// Compares with the broker in memory, behind these faults. The first is nearest to the broker.
 async fn run(faults: Vec<Fault>, options: &str) -> (i32, String) {
@@ -66,10 +64,6 @@ fn sends_fifth_delivery(times: usize) -> Fault {
     })
 }
 
-fn binds_other_value() -> Fault {
-    misreads(|bind: &mut queue::Bind<'static>| bind.arguments = table! { "own-value" => "other" })
-}
-
 fn crashes_at_refusal() -> Fault {
     server(MethodId::CHANNEL_CLOSE, |_, out| {
         let close = connection::Close::new(ReplyCode::INTERNAL_ERROR, "INTERNAL_ERROR");
@@ -83,7 +77,6 @@ async fn a_known_bug_can_be_accepted() {
         (REPLY_TO, drops_long_reply_to(), "a stream drops a long"),
         (LONG_NAME, crashes_at_refusal(), "541 if the text"),
         (SAME_TAG, credits_new_consumer(), "a consumer with the"),
-        (TIMESTAMP, binds_other_value(), "a headers exchange"),
     ];
     let runs = bugs.map(async |(case, fault, words)| {
         let options = format!("{case} --accept-known");

@@ -169,9 +169,10 @@ async fn the_changes_name_the_queues_of_the_export_and_the_broker_never_hears_of
         "queues:default-queue-type", "queues:consumer-timeout", "header:x-acquired-count",
         "header:x-delivery-count", "delivery:redelivered", "reply-code:global-prefetch",
         // These concern everybody.
-        "answer:frame-max", "answer:durable", "answer:transaction-size", "confirms:direct-reply-to",
+        "answer:routing", "answer:frame-max", "answer:durable", "answer:transaction-size",
+        "confirms:direct-reply-to",
     ], "{text}");
-    assert_eq!((first.status, xml.matches("<failure ").count()), (1, 16));
+    assert_eq!((first.status, xml.matches("<failure ").count()), (1, 17));
     let [dropped, dead] = [0, 1].map(|index| &json["changes"][0]["cases"][index]);
     assert_eq!(dropped["before"], "dropped after 21 deliveries");
     assert_eq!(dropped["queues"], json!(["own-bills"]));

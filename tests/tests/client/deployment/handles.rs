@@ -78,25 +78,86 @@ fn a_header_is_text_if_it_is_utf_8() {
 }
 
 #[test]
-fn json_may_have_a_byte_order_mark_and_other_encodings_are_named() {
-    let read = |body: Vec<u8>| built(Message::new(body)).json::<Vec<u32>>();
+fn json_may_have_a_byte_order_mark() {
     for text in ["[7]", "\u{feff}[7]", "\u{feff}\r\n[7]\r\n"] {
-        assert_eq!(read(text.into()).unwrap(), [7]);
-        let (short, wide) = (|| text.encode_utf16(), || text.chars().map(u32::from));
-        let others: [(Vec<u8>, &str); 4] = [
-            (short().flat_map(u16::to_le_bytes).collect(), "UTF-16"),
-            (short().flat_map(u16::to_be_bytes).collect(), "UTF-16"),
-            (wide().flat_map(u32::to_le_bytes).collect(), "UTF-32"),
-            (wide().flat_map(u32::to_be_bytes).collect(), "UTF-32"),
-        ];
-        for (body, encoding) in others {
-            let error = read(body).unwrap_err().to_string();
-            assert!(error.contains(encoding), "{text:?}: {error}");
+        assert_eq!(built(Message::new(text)).json::<Vec<u32>>().unwrap(), [7]);
+    }
+}
+
+#[test]
+fn the_error_of_json_has_nothing_of_the_body() {
+    #[derive(Debug, serde::Deserialize)]
+    #[serde(deny_unknown_fields)]
+    #[expect(dead_code, reason = "only its errors count")]
+    struct Payment {
+        card: u8,
+        method: Option<Method>,
+        never: Option<Never>,
+        pair: Option<(u8, u8)>,
+        uri: Option<Checked>,
+    }
+    #[derive(Debug, serde::Deserialize)]
+    enum Method {
+        Cash,
+    }
+    #[derive(Debug, serde::Deserialize)]
+    enum Never {}
+    #[derive(Debug, serde::Deserialize)]
+    #[serde(try_from = "String")]
+    struct Checked;
+    impl TryFrom<String> for Checked {
+        type Error = String;
+
+        fn try_from(text: String) -> Result<Self, String> {
+            Err(format!("bad text {text}"))
         }
     }
-    for body in ["", "\u{feff}", "tea", "\0\0\0\0"] {
-        let error = read(body.into()).unwrap_err().to_string();
-        assert!(!error.contains("UTF"), "{body:?}: {error}");
+
+    for (body, expected) in [
+        (r#"{"card":"4111"}"#, "invalid type: string, expected u8"),
+        (
+            r#"{"card":"a, expected 4111"}"#,
+            "invalid type: string, expected u8",
+        ),
+        (r#"{"card":4111}"#, "invalid value: integer, expected u8"),
+        (
+            r#"{"card":0.4111}"#,
+            "invalid type: floating point, expected u8",
+        ),
+        (
+            r#""{\"card\":4111}""#,
+            "invalid type: string, expected struct Payment",
+        ),
+        (
+            r#"{"4111":1}"#,
+            "unknown field, expected one of `card`, `method`",
+        ),
+        (r#"{"method":"4111"}"#, "unknown variant, expected `Cash`"),
+        (
+            r#"{"never":"a, expected 4111"}"#,
+            "the JSON does not fit the type",
+        ),
+        (
+            r#"{"pair":[1]}"#,
+            "invalid length, expected a tuple of size 2",
+        ),
+        (
+            r#"{"uri":"a, expected 4111"}"#,
+            "the JSON does not fit the type",
+        ),
+        ("{}", "missing field `card`"),
+        (r#"{"card":1,"card":4111}"#, "duplicate field `card`"),
+    ] {
+        let error = built(Message::new(body)).json::<Payment>().unwrap_err();
+        let text = format!("{error} {error:?}");
+        assert!(
+            text.starts_with(expected) && !text.contains("4111"),
+            "{text}"
+        );
+
+        let original = serde_json::from_str::<Payment>(body).unwrap_err();
+        let facts = |error: &serde_json::Error| (error.classify(), error.line(), error.column());
+        assert_eq!(facts(&error), facts(&original), "{body}");
     }
 }
 
@@ -446,8 +507,7 @@ fn json_names_the_content_encoding_of_a_body_that_is_no_text() {
     };
     for (body, label, named) in [
         (GZIP, "gzip", "gzip"),
-        (GZIP, "", "gzip"),
-        (GZIP, "UTF-8", "gzip"),
+        (b"[\0]\0", "UTF-16LE", "UTF-16LE"),
         (b"x\x9c\xab\xae", "deflate", "deflate"),
         (b"[\"caf\xe9\"]", "ISO-8859-1", "ISO-8859-1"),
         (b"\xff", "a\x1b\n", "a\\u{1b}\\n"),
@@ -459,6 +519,7 @@ fn json_names_the_content_encoding_of_a_body_that_is_no_text() {
     // A wrong label changes nothing for a body in UTF-8, and neither does the label UTF-8.
     assert!(read(b"[]", "gzip").is_ok());
     assert!(read(b"[", "gzip").unwrap_err().is_eof());
+    assert!(read(GZIP, "").unwrap_err().is_syntax());
     assert!(read(b"\xff", "UTF-8").unwrap_err().is_syntax());
     assert!(read(b"\xff", "identity").unwrap_err().is_syntax());
     // This body is cut off within a character.

@@ -23,6 +23,7 @@ mod table;
 mod tcp;
 mod tunnel;
 
+use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -41,10 +42,16 @@ const WAIT_BYTES: usize = 4 << 20;
 const SEGMENT_COST: usize = 256;
 
 /// Reads a capture piece by piece.
-#[derive(Debug)]
 pub struct Reader {
     file: file::File,
     table: table::Table,
+}
+
+/// Does not show the bytes, because they can contain messages and passwords.
+impl fmt::Debug for Reader {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Reader").finish_non_exhaustive()
+    }
 }
 
 impl Reader {

@@ -8,7 +8,8 @@ use super::super::access::Permissions;
 use super::super::hashes::{Hashing, Password};
 use super::super::pattern::PatternError;
 use super::file::Reader;
-use super::{ExportedPermission, warn};
+use super::import_rules::check_pattern;
+use super::{ExportedPermission, Step, warn};
 use crate::json::{FromJson as _, Object, printable};
 
 impl Reader<'_> {
@@ -59,7 +60,7 @@ impl Reader<'_> {
     }
 
     fn permit(&mut self, user: &str, host: &str, mut item: Object) -> Result<(), String> {
-        let label = format!("permissions of {user:?} in {host:?}");
+        let label = super::permissions_label(user, host);
         // To RabbitMQ, an empty pattern matches no name.
         let mut pattern = |key| {
             item.need(key).map(|text: String| {
@@ -93,7 +94,15 @@ impl Reader<'_> {
             Err(PatternError::Unsupported(error)) => self
                 .definitions
                 .leave_out(&label, &format!("a pattern is not supported: {error}")),
-            Ok(permissions) => self.users.permit(user, host, permissions),
+            Ok(permissions) => {
+                self.users.permit(user, host, permissions);
+                let refused = &mut self.definitions.refused_permissions;
+                let key = (user.to_owned(), host.to_owned());
+                match patterns.iter().try_for_each(|text| check_pattern(text)) {
+                    Ok(()) => refused.remove(&key),
+                    Err(reason) => refused.insert(key, reason),
+                };
+            }
         }
         self.finish(&label, item);
         Ok(())
@@ -129,20 +138,33 @@ impl Reader<'_> {
 
     pub(super) fn topic_permission(&mut self, mut item: Object) -> Result<(), String> {
         let (user, exchange): (String, String) = (item.need("user")?, item.need("exchange")?);
+        let host = self.host_of(&mut item)?;
         if self.definitions.skips_permissions {
-            let host = self.host_of(&mut item)?;
             let patterns = [item.get("write")?, item.get("read")?];
             let patterns = patterns.into_iter().flatten().collect();
             self.export_permission(&user, &host, Some(exchange), patterns);
             return Ok(());
         }
-        let label = format!(
-            "topic permissions of {user:?} for {exchange:?} in {:?}",
-            self.host_of(&mut item)?
-        );
-        self.definitions.leave_out(&label, "they are not supported");
+
+        let label = format!("topic permissions of {user:?} for {exchange:?} in {host:?}");
+        if !(allows_all(&mut item, "write") && allows_all(&mut item, "read")) {
+            self.definitions.leave_out(&label, "they are not supported");
+        } else if !self.users.has(&user) {
+            self.definitions.leave_out(&label, "there is no such user");
+        } else if !self.hosts.contains(&host) {
+            self.definitions
+                .leave_out(&label, "there is no such virtual host");
+        } else {
+            self.add(&host, &label, Step::TopicPermission { exchange }, Ok(()));
+        }
         Ok(())
     }
+}
+
+/// Whether the pattern at this key is a usual way to match every routing key.
+fn allows_all(item: &mut Object, key: &str) -> bool {
+    item.need::<String>(key)
+        .is_ok_and(|pattern| matches!(&*pattern, ".*" | "^.*" | ".*$" | "^" | "(.*)"))
 }
 
 fn hashed(

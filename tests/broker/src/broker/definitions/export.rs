@@ -239,7 +239,10 @@ impl ExportReader {
         }
     }
 
-    fn add(&mut self, Item { host, label, step }: Item) {
+    fn add(&mut self, item: Item) {
+        let Item {
+            host, label, step, ..
+        } = item;
         let export = &mut self.export;
         match step {
             Step::DefaultQueueType(name) => _ = self.default_types.insert(host, name),
@@ -273,6 +276,7 @@ impl ExportReader {
                     written_type,
                 });
             }
+            Step::TopicPermission { .. } => {}
             Step::Exchange(declaration) => export.exchanges.push(ExportedExchange {
                 virtual_host: host,
                 declaration,
@@ -333,6 +337,7 @@ mod tests {
         )
         .unwrap();
         let exchange = Item {
+            refusal: None,
             host: "/".to_owned(),
             label: String::new(),
             step: Step::Exchange(exchange::Declare::default()),

@@ -21,9 +21,8 @@ const LISTS: [(&str, Read); 10] = [
     ("topic_permissions", |reader, item| {
         reader.topic_permission(item)
     }),
-    ("global_parameters", |reader, item| {
-        reader.global_parameter(item)
-    }),
+    // These describe the node, or concern other protocols.
+    ("global_parameters", |_, _| Ok(())),
     ("parameters", |reader, item| reader.parameter(item)),
     ("policies", |reader, item| reader.policy(item)),
     ("exchanges", |reader, item| reader.exchange(item)),
@@ -207,7 +206,7 @@ impl Reader<'_> {
             types.insert(name.clone(), kind.clone());
         }
         if let Some(kind) = imported.or(beside_metadata) {
-            self.add(&name, &label, Step::DefaultQueueType(kind));
+            self.add(&name, &label, Step::DefaultQueueType(kind), Ok(()));
         }
         self.limits(&label, item)?;
         if item.get("tracing")? == Some(true) {
@@ -224,48 +223,47 @@ impl Reader<'_> {
         Ok(label)
     }
 
-    fn global_parameter(&mut self, mut item: Object) -> Result<(), String> {
-        let name: String = item.need("name")?;
-        // Every node has these, and they only describe it.
-        let descriptions = [
-            "cluster_name",
-            "cluster_tags",
-            "internal_cluster_id",
-            "imported_definition_hash_value",
-        ];
-        if !descriptions.contains(&name.as_str()) {
-            self.definitions
-                .leave_out(&format!("global parameter {name:?}"), "it is not supported");
-        }
-        Ok(())
-    }
-
     /// Names the limits of a user or virtual host.
     pub(super) fn limits(&mut self, label: &str, item: &mut Object) -> Result<(), String> {
-        let is_none = match item.get("limits")? {
-            Some(Value::Array(list)) => list.is_empty(),
-            Some(Value::Table(table)) => table.is_empty(),
-            other => other.is_none(),
-        };
-        if !is_none {
+        if item.get("limits")?.is_some_and(has_limit) {
             self.definitions
                 .leave_out(label, "limits are not supported");
         }
         Ok(())
     }
 
-    pub(super) fn add(&mut self, host: &str, label: &str, step: Step) {
-        let (host, label) = (host.to_owned(), label.to_owned());
-        self.definitions.items.push(Item { host, label, step });
+    /// `checked` is the verdict of `import_rules`.
+    pub(super) fn add(&mut self, host: &str, label: &str, step: Step, checked: Result<(), String>) {
+        self.definitions.items.push(Item {
+            host: host.to_owned(),
+            label: label.to_owned(),
+            step,
+            refusal: checked.err(),
+        });
     }
 
-    /// Names the keys that were not read.
+    /// Names the keys that were not read, unless they ask for nothing.
     pub(super) fn finish(&mut self, label: &str, item: Object) {
-        let keys: Vec<String> = item.rest().collect();
+        let unknown = item.rest().filter(|(_, value)| !is_empty(value));
+        let keys: Vec<_> = unknown.map(|(key, _)| format!("{key:?}")).collect();
         if !keys.is_empty() {
             self.definitions
                 .leave_out(label, &format!("unknown keys: {}", keys.join(", ")));
         }
+    }
+}
+
+/// Whether the limits of a user or virtual host limit anything. A negative number does not.
+pub(super) fn has_limit(limits: Value<'static>) -> bool {
+    let is_lifted = |limit: Value<'_>| limit.as_i64().is_some_and(i64::is_negative);
+    !Table::from_json(limits).is_some_and(|limits| limits.iter().all(|(_, limit)| is_lifted(limit)))
+}
+
+fn is_empty(value: &Value<'_>) -> bool {
+    match value {
+        Value::Array(list) => list.is_empty(),
+        Value::Table(table) => table.is_empty(),
+        other => *other == Value::Void,
     }
 }
 

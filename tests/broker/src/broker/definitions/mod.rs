@@ -5,15 +5,16 @@ mod export;
 mod exported_permission;
 mod exported_policy;
 mod file;
+mod import_rules;
 mod topology;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
-use amqp_codec::{Table, exchange, queue, short};
+use amqp_codec::{ShortStr, Table, exchange, queue, short};
 
-use super::access::Access;
+use super::access::{Access, Users};
 use super::host::{Client, ConnectionId, Matching, OnUndecided, Policy};
 use super::pattern::{Compiler, FILE_STEPS_MAX, Pattern};
 use super::refusal::Refusal;
@@ -85,6 +86,8 @@ pub(super) struct Definitions {
     /// Every policy, with its pattern if that is supported.
     policies: Vec<(ExportedPolicy, Option<Pattern>)>,
     patterns: Compiler,
+    /// Why the import of RabbitMQ 4.3 refuses the permissions of a user in a virtual host.
+    refused_permissions: BTreeMap<(String, String), String>,
     work: MatchingWork,
     /// The default queue types that are in the `metadata` of their virtual hosts.
     imported_default_types: BTreeMap<String, String>,
@@ -100,6 +103,8 @@ struct Item {
     /// What a user calls it: `queue "orders" in "/"`.
     label: String,
     step: Step,
+    /// Why the import of RabbitMQ 4.3 refuses it, by `import_rules`.
+    refusal: Option<String>,
 }
 
 #[derive(Clone)]
@@ -115,6 +120,10 @@ enum Step {
     },
     BindExchange(exchange::Bind<'static>),
     BindQueue(queue::Bind<'static>),
+    /// One that allows all. It has no effect, but the import of 4.3 needs its exchange.
+    TopicPermission {
+        exchange: String,
+    },
 }
 
 impl Step {
@@ -123,7 +132,7 @@ impl Step {
         match self {
             Self::DefaultQueueType(_) | Self::Policy(_) => 0,
             Self::Exchange(_) | Self::Queue { .. } => 1,
-            Self::BindExchange(_) | Self::BindQueue(_) => 2,
+            Self::BindExchange(_) | Self::BindQueue(_) | Self::TopicPermission { .. } => 2,
         }
     }
 }
@@ -132,6 +141,29 @@ impl Definitions {
     fn leave_out(&mut self, label: &str, reason: &str) {
         self.not_honoured
             .push(printable(&format!("{label}: {reason}")));
+    }
+
+    /// Leaves out what the import of RabbitMQ 4.3 refuses.
+    pub(super) fn leave_out_refused(&mut self, users: &mut Users) {
+        for ((user, host), reason) in std::mem::take(&mut self.refused_permissions) {
+            users.revoke(&user, &host);
+            self.leave_out(&permissions_label(&user, &host), &reason);
+        }
+        for mut item in std::mem::take(&mut self.items) {
+            // The import does not take 1e6 for an integer, so the declaration refuses it.
+            if let Step::Queue {
+                declare,
+                written_arguments,
+                ..
+            } = &mut item.step
+            {
+                declare.arguments = written_arguments.clone();
+            }
+            match &item.refusal {
+                Some(reason) => self.leave_out(&item.label, reason),
+                None => self.items.push(item),
+            }
+        }
     }
 
     /// Declares all that the broker accepts. Returns the rest.
@@ -162,7 +194,10 @@ impl Definitions {
 
     fn take_all(&mut self, items: Vec<Item>, broker: &Shared) -> Result<(), DefinitionsError> {
         let client = Client::new(ConnectionId::NONE, Access::everything());
-        for Item { host, label, step } in items {
+        for Item {
+            host, label, step, ..
+        } in items
+        {
             match take(step, &label, broker, &host, &client) {
                 Ok(keys) if keys.is_empty() => {}
                 Ok(keys) => self.leave_out(&label, &format!("unsupported keys: {keys:?}")),
@@ -209,6 +244,10 @@ impl MatchingWork {
             false => Err(DefinitionsError::MatchingTooSlow),
         }
     }
+}
+
+fn permissions_label(user: &str, host: &str) -> String {
+    format!("permissions of {user:?} in {host:?}")
 }
 
 /// Logs what loads, but not as the author of the file may expect. The program shows this target without `--log`.
@@ -260,6 +299,11 @@ fn take(
             }
             Step::BindExchange(bind) => host.exchange_bind(client, &bind, true)?,
             Step::BindQueue(bind) => host.queue_bind(client, &bind)?,
+            Step::TopicPermission { exchange } => {
+                if broker.version.rules().checks_imports && !host.has_exchange(&ShortStr::cut(&exchange)) {
+                    return Err(Refusal::precondition("there is no such exchange"));
+                }
+            }
         }
         Ok(Vec::new())
     })

@@ -4,7 +4,8 @@ use amqp_codec::{ShortStr, Table, exchange, queue};
 
 use super::super::host::Policy;
 use super::super::pattern::PatternError;
-use super::file::{Reader, ignore};
+use super::file::{Reader, has_limit, ignore};
+use super::import_rules::{check_arguments, check_operator_policy, check_pattern, check_policy};
 use super::{ExportedPolicy, Step, warn};
 use crate::json::{Object, whole};
 
@@ -17,6 +18,15 @@ impl Reader<'_> {
     pub(super) fn parameter(&mut self, mut item: Object) -> Result<(), String> {
         let (component, name): (String, Name) = (item.need("component")?, item.need("name")?);
         let host = self.host_of(&mut item)?;
+        let has_effect = match &*component {
+            "vhost-limits" => item.get("value")?.is_none_or(has_limit),
+            // Only a policy puts these to use.
+            "federation-upstream" | "federation-upstream-set" => false,
+            _ => true,
+        };
+        if !has_effect {
+            return Ok(());
+        }
         if component != "operator_policy" {
             // Not the value: that of a shovel has passwords.
             let label = format!("parameter {name:?} in {host:?}");
@@ -46,13 +56,16 @@ impl Reader<'_> {
         mut item: Object,
         is_operator_policy: bool,
     ) -> Result<(), String> {
+        let pattern = item.need("pattern")?;
+        let priority = item.get("priority")?;
+        let definition = item.need("definition")?;
         let written = ExportedPolicy {
             virtual_host: host,
             name: name.to_string(),
-            pattern: item.need("pattern")?,
+            pattern,
             apply_to: item.get("apply-to")?.unwrap_or_else(|| "all".to_owned()),
-            priority: item.get("priority")?.unwrap_or(0),
-            definition: with_integers(&item.need("definition")?),
+            priority: priority.unwrap_or(0),
+            definition: with_integers(&definition),
             is_operator_policy,
         };
         if written.definition.len() > POLICY_KEYS_MAX {
@@ -71,7 +84,11 @@ impl Reader<'_> {
                     definition: written.definition.clone(),
                     is_operators: is_operator_policy,
                 };
-                self.add(&written.virtual_host, label, Step::Policy(policy));
+                let mut checked = check_pattern(&written.pattern).and(check_policy(&definition));
+                if is_operator_policy {
+                    checked = checked.and(check_operator_policy(&definition, priority));
+                }
+                self.add(&written.virtual_host, label, Step::Policy(policy), checked);
             }
             Err(PatternError::Unsupported(cause)) => {
                 let reason = format!("the pattern is not supported: {cause}");
@@ -101,7 +118,8 @@ impl Reader<'_> {
             arguments: item.get("arguments")?.unwrap_or_default(),
             ..Default::default()
         };
-        self.add(&host, &label, Step::Exchange(declare));
+        let checked = check_arguments(&declare.arguments);
+        self.add(&host, &label, Step::Exchange(declare), checked);
         self.finish(&label, item);
         Ok(())
     }
@@ -140,12 +158,13 @@ impl Reader<'_> {
             arguments,
             ..Default::default()
         };
+        let checked = check_arguments(&written_arguments);
         let step = Step::Queue {
             declare,
             written_arguments,
             written_type: kind,
         };
-        self.add(&host, &label, step);
+        self.add(&host, &label, step, checked);
         self.finish(&label, item);
         Ok(())
     }
@@ -161,6 +180,7 @@ impl Reader<'_> {
         let label = format!(
             "binding of {kind} {destination:?} to {source:?} with key {routing_key:?} in {host:?}"
         );
+        let checked = check_arguments(&arguments);
         let step = match kind.as_str() {
             // The default exchange does not look at bindings, and this broker publishes no log.
             "queue" | "exchange" if source.is_empty() || source == "amq.rabbitmq.log" => {
@@ -182,7 +202,7 @@ impl Reader<'_> {
             }),
             _ => return Err(item.wrong("destination_type", "\"queue\" or \"exchange\"")),
         };
-        self.add(&host, &label, step);
+        self.add(&host, &label, step, checked);
         self.finish(&label, item);
         Ok(())
     }

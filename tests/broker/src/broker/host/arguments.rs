@@ -215,7 +215,7 @@ impl Subject<'_> {
                 DeprecatedFeature::QueueMasterLocator,
             ),
         ] {
-            if is_used && self.version.rules().refuses_deprecated && !permitted.contains(&feature) {
+            if is_used && self.version.denies(feature, permitted) {
                 return Err(deprecated(feature));
             }
         }

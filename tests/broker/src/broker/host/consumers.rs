@@ -210,22 +210,33 @@ impl<S: Subscriber> Consumers<S> {
     /// Notes that the connection has room for the consumer.
     pub(super) fn room(&mut self, to: &S) {
         let is_freed = |it: &mut Consumer<S>| it.to == *to && std::mem::take(&mut it.load.is_stuck);
-        if let Some(place) = self.all.iter_mut().position(is_freed) {
-            self.send_to_back(place);
+        let Some(place) = self.all.iter_mut().position(is_freed) else {
+            return;
+        };
+
+        // Consumers of that connection with a higher priority may wait for the same room.
+        let priority = self.all[place].priority;
+        let connection = self.all[place].holder.origin.connection;
+        for other in self
+            .all
+            .iter_mut()
+            .take_while(|other| other.priority > priority)
+        {
+            other.load.is_stuck &= other.holder.origin.connection != connection;
         }
+        self.send_to_back(place);
     }
 
-    /// Notes that a delivery has ended. Its consumer may be gone.
+    /// Notes that a delivery has ended. Its consumer may be gone. A stuck one goes on waiting, until
+    /// its connection says whose turn it is.
     pub(super) fn released(&mut self, number: u64) {
         let Some(place) = self.place(number) else {
             return;
         };
         let load = &mut self.all[place].load;
         load.held = load.held.saturating_sub(1);
-        let (was_full, has_ended) = (
-            std::mem::take(&mut load.is_full) | std::mem::take(&mut load.is_stuck),
-            self.is_giving_way || load.overdue > 0,
-        );
+        let was_full = std::mem::take(&mut load.is_full);
+        let has_ended = self.is_giving_way || load.overdue > 0;
         if self.active == Some(number) && has_ended && load.held == 0 {
             self.deactivate();
         }

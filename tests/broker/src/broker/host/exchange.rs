@@ -200,11 +200,17 @@ impl Exchange {
                 .for_each(found),
             Kind::Fanout => all.for_each(found),
             Kind::Topic => keys.for_each(|key| self.bindings.match_topic(key, &mut found)),
-            Kind::Headers => self
-                .bindings
-                .all()
-                .filter(|(_, arguments)| routing::headers_match(arguments, headers))
-                .for_each(|(destination, _)| found(destination)),
+            Kind::Headers => {
+                // RabbitMQ converts the timestamps of a message to milliseconds, but not those of
+                // a binding.
+                let headers = with_timestamps_as_numbers(headers, 1000);
+                for (destination, arguments) in self.bindings.all() {
+                    let arguments = with_timestamps_as_numbers(arguments, 1);
+                    if routing::headers_match(&arguments, &headers) {
+                        found(destination);
+                    }
+                }
+            }
             Kind::LocalRandom => {
                 let up: Vec<&Destination> = all
                     .filter(
@@ -225,6 +231,25 @@ impl Exchange {
             }
         }
     }
+}
+
+/// Multiplies each timestamp by `factor`, and makes it equal to the integer of the same value.
+fn with_timestamps_as_numbers<'t>(table: &'t Table<'_>, factor: u64) -> Table<'t> {
+    if !table
+        .iter()
+        .any(|(_, value)| value.as_timestamp().is_some())
+    {
+        return table.as_borrowed();
+    }
+    let number = |seconds: u64| match seconds.checked_mul(factor) {
+        Some(number) => i64::try_from(number).map_or(Value::Timestamp(number), Value::I64),
+        // No binding can have so large a number, so only the presence of the header counts.
+        None => Value::Void,
+    };
+    let entries = table.iter();
+    entries
+        .map(|(name, value)| (name, value.as_timestamp().map_or(value, number)))
+        .collect()
 }
 
 /// Refuses the `x-match` of a binding in RabbitMQ's words.

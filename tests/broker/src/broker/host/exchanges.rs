@@ -232,6 +232,9 @@ impl<S: Subscriber> VirtualHost<S> {
                 };
                 check_local(key, queue.map(|queue| queue.settings.rules))?;
             }
+            if exchange.kind == Kind::Topic {
+                check_wildcards(key, self.version.rules().hash_wildcards_max)?;
+            }
             exchange.bind(key, destination, arguments, &self.topology)?;
             self.bound.insert(bound);
         } else if exchange
@@ -286,6 +289,16 @@ impl<S: Subscriber> VirtualHost<S> {
         self.bound
             .take(&first)
             .map(|(_, source, key)| (source, key))
+    }
+}
+
+fn check_wildcards(key: &ShortStr<'_>, max: usize) -> Result<(), Refusal> {
+    let words = key.as_bytes().split(|byte| *byte == b'.');
+    match words.filter(|word| word == b"#").count() {
+        count if count > max => Err(Refusal::precondition(format!(
+            "Topic binding key '{key}' uses {count} '#' wildcards, at most {max} are allowed"
+        ))),
+        _ => Ok(()),
     }
 }
 

@@ -150,6 +150,13 @@ impl<S: Subscriber> VirtualHost<S> {
     /// Adds a policy for the queues and exchanges that are declared from now on. Returns the keys
     /// that have no effect here.
     pub(crate) fn add_policy(&mut self, policy: Policy) -> Result<Vec<String>, Refusal> {
+        let feature = DeprecatedFeature::QueueMasterLocator;
+        if policy.definition.contains_key("queue-master-locator")
+            && self.version.denies(feature, &self.permitted)
+        {
+            let text = "use of deprecated queue-master-locator argument is not permitted";
+            return Err(Refusal::precondition(text));
+        }
         self.policies.add(policy)
     }
 

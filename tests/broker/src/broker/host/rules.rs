@@ -3,6 +3,7 @@
 use std::fmt::{self, Display};
 use std::str::FromStr;
 
+use super::deprecated::DeprecatedFeature;
 use super::effective_policy::Series;
 use super::held::Settlement;
 use crate::protocol::Quirk;
@@ -61,7 +62,14 @@ pub(crate) struct NodeRules {
     /// A client that asks for smaller frames is disconnected.
     pub(crate) frame_min: u32,
     /// Denies each `DeprecatedFeature` that is not permitted.
-    pub(crate) refuses_deprecated: bool,
+    refuses_deprecated: bool,
+    /// Leaves out the definitions that RabbitMQ's import refuses. Otherwise it loads all that it
+    /// can make sense of.
+    pub(crate) checks_imports: bool,
+    /// How many publishes one transaction may have.
+    pub(crate) transaction_messages_max: usize,
+    /// How many words of a topic binding may be `#`.
+    pub(super) hash_wildcards_max: usize,
     /// A passive declaration needs one of the three rights.
     pub(super) guards_passive: bool,
     /// A connection is closed when its credentials expire. Otherwise it loses its rights.
@@ -120,6 +128,14 @@ impl Version {
         }
     }
 
+    pub(crate) fn denies(
+        self,
+        feature: DeprecatedFeature,
+        permitted: &[DeprecatedFeature],
+    ) -> bool {
+        self.rules().refuses_deprecated && !permitted.contains(&feature)
+    }
+
     /// The rules of classic queues, quorum queues and streams, in this order.
     pub(super) fn queue_types(self) -> &'static [Rules; 3] {
         match self {
@@ -136,6 +152,9 @@ const NODE_4_0: NodeRules = NodeRules {
     quirks: &[Quirk::QosEndsChannelPrefetch],
     frame_min: 4096,
     refuses_deprecated: false,
+    checks_imports: false,
+    transaction_messages_max: usize::MAX,
+    hash_wildcards_max: usize::MAX,
     guards_passive: false,
     closes_when_expired: false,
     oldest_storage: 1,
@@ -166,6 +185,9 @@ const NODE_4_3: NodeRules = NodeRules {
     quirks: &[Quirk::QosEndsChannelPrefetch, Quirk::TellsNackFromReject],
     frame_min: 8192,
     refuses_deprecated: true,
+    checks_imports: true,
+    transaction_messages_max: 10_000,
+    hash_wildcards_max: 2,
     guards_passive: true,
     closes_when_expired: true,
     oldest_storage: 2,

@@ -72,6 +72,7 @@ struct Sources<'s> {
 }
 
 impl Sources<'_> {
+    /// The value of the policy, and then that of the argument.
     fn numbers(&self, key: &str) -> impl Iterator<Item = i64> {
         let own = self.arguments.get_i64(key);
         let of_policy = self.by_policy(key).and_then(|value| value.as_i64());
@@ -89,8 +90,12 @@ impl Sources<'_> {
     }
 
     fn count(&self, key: &str) -> Option<usize> {
-        self.number(key)
-            .map(|it| it.try_into().unwrap_or(usize::MAX))
+        let count = match self.rules.limit {
+            Limit::Exact | Limit::Soft => self.number(key),
+            // The policy of a stream wins, even if the argument is lower.
+            Limit::Segments => self.numbers(key).find_map(|number| number.try_into().ok()),
+        };
+        count.map(|count| count.try_into().unwrap_or(usize::MAX))
     }
 
     fn by_policy(&self, key: &str) -> Option<Value<'_>> {

@@ -10,9 +10,9 @@ mod capture;
 mod input;
 mod stream;
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::{env, io};
 
 use amqp_codec::{ContentError, DecodeError, Frame, RawFrame};
 use clap::Parser;
@@ -48,7 +48,19 @@ struct Arguments {
 }
 
 fn main() -> ExitCode {
-    match run(&Arguments::parse()) {
+    let done = match Arguments::try_parse() {
+        Ok(arguments) => run(&arguments),
+        // clap quotes an argument that it does not expect.
+        Err(_)
+            if env::args_os()
+                .skip(1)
+                .any(|argument| is_uri(argument.as_ref())) =>
+        {
+            Err(Failure::Uri)
+        }
+        Err(error) => error.exit(),
+    };
+    match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(Failure::Io(error)) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Err(failure) => {
@@ -88,6 +100,8 @@ enum Failure {
         format: &'static str,
         command: &'static str,
     },
+    #[error("the input is a file, not a URI: amqp-trace watches a live broker")]
+    Uri,
     #[error("{0:?}: {1}")]
     InFile(PathBuf, Box<Failure>),
     #[error(transparent)]
@@ -99,14 +113,20 @@ enum Failure {
 impl Failure {
     fn in_file(self, path: Option<&Path>) -> Self {
         match path {
-            // It may have a password.
-            Some(path) if path.to_string_lossy().contains("://") && !path.exists() => {
-                Self::Unreadable("the input is a file, not a URI: amqp-trace watches a live broker")
-            }
+            Some(path) if is_uri(path) => Self::Uri,
             Some(path) => Self::InFile(path.into(), Box::new(self)),
             None => self,
         }
     }
+}
+
+/// Whether an argument looks like a URI, whose password no error may show.
+fn is_uri(argument: &Path) -> bool {
+    let text = argument.to_string_lossy();
+    let has_login = text
+        .split_once(':')
+        .is_some_and(|(_, rest)| rest.contains('@'));
+    (text.contains("://") || has_login) && !argument.exists()
 }
 
 fn run(arguments: &Arguments) -> Result<(), Failure> {

@@ -1,0 +1,110 @@
+//! What the import of RabbitMQ 4.3 refuses, although this broker could make sense of it.
+
+use amqp_codec::{Table, Value};
+
+const PATTERN_BYTES_MAX: usize = 1024;
+
+const OPERATOR_KEYS: [&str; 14] = [
+    "expires",
+    "message-ttl",
+    "max-length",
+    "max-length-bytes",
+    "max-in-memory-length",
+    "max-in-memory-bytes",
+    "delivery-limit",
+    "queue-version",
+    "overflow",
+    "queue-master-locator",
+    "target-group-size",
+    "delayed-retry-type",
+    "delayed-retry-min",
+    "delayed-retry-max",
+];
+
+const LEADER_LOCATORS: [&str; 4] = ["client-local", "balanced", "random", "least-leaders"];
+
+pub(super) fn check_pattern(pattern: &str) -> Result<(), String> {
+    match pattern.len() > PATTERN_BYTES_MAX {
+        true => Err(format!("a pattern exceeds {PATTERN_BYTES_MAX} bytes")),
+        false => Ok(()),
+    }
+}
+
+/// Checks the arguments of an exchange, a queue or a binding.
+pub(super) fn check_arguments(arguments: &Table<'_>) -> Result<(), String> {
+    match arguments.iter().find(|(_, value)| has_null(value)) {
+        Some((key, _)) => Err(format!("null is not allowed in the argument {key:?}")),
+        None => Ok(()),
+    }
+}
+
+/// The depth of a value is limited when the file is parsed.
+fn has_null(value: &Value<'_>) -> bool {
+    match value {
+        Value::Array(items) => items.iter().any(|item| has_null(&item)),
+        Value::Table(entries) => entries.iter().any(|(_, value)| has_null(&value)),
+        other => *other == Value::Void,
+    }
+}
+
+/// Checks what holds for an operator policy beside [`check_policy`].
+pub(super) fn check_operator_policy(
+    definition: &Table<'_>,
+    priority: Option<i64>,
+) -> Result<(), String> {
+    let mut keys = definition.iter().map(|(key, _)| key);
+    match keys.find(|key| !OPERATOR_KEYS.iter().any(|known| key == known)) {
+        Some(key) => Err(format!("an operator policy cannot set {key:?}")),
+        None if priority.is_none() => Err("an operator policy needs a priority".to_owned()),
+        None => Ok(()),
+    }
+}
+
+/// Checks the definition of a policy as the file has it.
+pub(super) fn check_policy(definition: &Table<'_>) -> Result<(), String> {
+    if definition.is_empty() {
+        return Err("the definition is empty".to_owned());
+    }
+    for (key, value) in definition {
+        if !fits(&key.to_string_lossy(), &value) {
+            return Err(format!("{value:?} is no valid {key}"));
+        }
+    }
+
+    let retries = definition
+        .get_str("delayed-retry-type")
+        .is_some_and(|kind| kind != "disabled");
+    let min = definition.get_i64("delayed-retry-min");
+    match (min, definition.get_i64("delayed-retry-max")) {
+        (None, _) if retries => Err("delayed-retry-type needs delayed-retry-min".to_owned()),
+        (Some(min), Some(max)) if max < min => {
+            Err("delayed-retry-max is smaller than delayed-retry-min".to_owned())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Every version checks the values that have an effect here, when the policy is added.
+fn fits(key: &str, value: &Value<'_>) -> bool {
+    let one_of = |known: &[&str]| value.as_str().is_some_and(|text| known.contains(&text));
+    let within = |min, max| {
+        value
+            .as_i64()
+            .is_some_and(|number| (min..=max).contains(&number))
+    };
+    match key {
+        "max-in-memory-length"
+        | "max-in-memory-bytes"
+        | "initial-cluster-size"
+        | "consumer-disconnected-timeout" => within(0, i64::MAX),
+        "target-group-size" | "delayed-retry-min" | "delayed-retry-max" => within(1, i64::MAX),
+        "queue-version" => within(1, 2),
+        "stream-filter-size-bytes" => within(16, 255),
+        "stream-max-segment-size-bytes" => within(0, 3_000_000_000),
+        "queue-mode" => one_of(&["default", "lazy"]),
+        "queue-leader-locator" => one_of(&LEADER_LOCATORS),
+        "queue-master-locator" => one_of(&LEADER_LOCATORS) || one_of(&["min-masters"]),
+        // No key takes a float, not even 20.0.
+        _ => !matches!(value, Value::F64(_)),
+    }
+}
