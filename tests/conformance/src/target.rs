@@ -109,6 +109,10 @@ impl Target {
             "amqps" => 5671,
             other => return Err(TargetError::Scheme(other.to_owned())),
         };
+        // With a slash too few or too many, the login would count as the virtual host.
+        if url.host().is_none() && url.path().contains('@') {
+            return Err(url::ParseError::EmptyHost.into());
+        }
         // An unescaped character or a wrong separator puts a password into the host or the path.
         let may_be_secret: bool = url[Position::BeforeHost..].contains('@')
             || url[Position::BeforeHost..Position::AfterPath].contains(['=', '&', ';']);
@@ -299,6 +303,10 @@ mod tests {
     fn what_is_no_target() {
         let error = |url: &str| Target::parse(url).expect_err(url);
         assert!(matches!(error("127.0.0.1:5672"), TargetError::Url(_)));
+        for slashes in ["", "/", "///"] {
+            let url = format!("amqp:{slashes}user:secret@127.0.0.1");
+            assert!(matches!(error(&url), TargetError::Url(_)), "{url}");
+        }
         assert!(matches!(
             error("amqps://127.0.0.1?verify=no"),
             TargetError::Tls

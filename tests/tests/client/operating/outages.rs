@@ -222,6 +222,30 @@ async fn lost_connections_in_an_outage_cost_no_message() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_queue_that_expires_gets_a_new_consumer_in_an_outage() {
+    for kind in [Classic, Quorum] {
+        for way in WAYS {
+            let row = format!("{way:?} on {kind:?}");
+            let expiring = |queue: QueueDeclare| queue.expires(60 * SECOND);
+            let stage = Simulated::with(Version::V4_0, kind, expiring, |options| options).await;
+            stage.fill(0..200);
+            let database = Database::default();
+            database.set_down(true);
+            let _running = database.serve(stage.worker(), way).await;
+            for _ in 0..3 {
+                sleep(20 * SECOND).await;
+                cut(&stage.broker);
+                sleep(120 * SECOND).await;
+            }
+
+            database.set_down(false);
+            sleep(10 * SECOND).await;
+            assert_eq!(database.distinct_rows(), Vec::from_iter(0..200), "{row}");
+        }
+    }
+}
+
 /// RabbitMQ 4.0 counts each timeout, and the third would be too many for the limit.
 #[tokio::test]
 async fn an_outage_outlasts_the_consumer_timeout_on_v4_0() {
