@@ -1,7 +1,7 @@
 //! `compare` marks and accepts the known bugs of RabbitMQ 4.3, and nothing that is merely like them.
 
 use amqp_broker::{Broker, Version};
-use amqp_codec::{Method, MethodId, ReplyCode, basic, connection, short};
+use amqp_codec::{Method, MethodId, ReplyCode, basic, connection, short, table};
 use amqp_tests::wrong::{
     Fault, Unit, cuts_instead_of, drops, frames, method_frame, nothing, rewrites_properties, serve,
     server,
