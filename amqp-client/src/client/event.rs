@@ -140,6 +140,9 @@ pub enum ClientEvent {
     },
     /// A [`Worker`](super::Worker) has given up on a message, and the broker has confirmed its copy
     /// in the queue `NAME.parked`.
+    ///
+    /// This event is left out while a receiver is 128 events behind, so that it never displaces
+    /// others. The log and [`Metrics::parked`](super::Metrics::parked) have every message.
     #[non_exhaustive]
     MessageParked {
         /// The queue of the worker.

@@ -15,11 +15,10 @@ const HARMLESS: [&str; 3] = [
 ];
 
 /// The beginnings of serde's messages that go on with what was found, and then what was expected.
-const KINDS: [&str; 5] = [
+const KINDS: [&str; 4] = [
     "invalid type",
     "invalid value",
     "invalid length",
-    "unknown field",
     "unknown variant",
 ];
 
@@ -93,9 +92,12 @@ fn safe_parts(message: &str) -> Option<String> {
     if HARMLESS.iter().any(|start| message.starts_with(start)) {
         return Some(message.to_owned());
     }
-    // The quoted text can contain the separator, so only the last one is serde's. A type without
-    // fields or variants expects nothing.
-    if message.ends_with("there are no fields") || message.ends_with("there are no variants") {
+    // The quoted text can contain the separator, so only the last one is serde's. But serde has
+    // none for a type without variants, or for a field beside `flatten`.
+    if message.starts_with("unknown field") {
+        return Some("unknown field".to_owned());
+    }
+    if message.ends_with("there are no variants") {
         return None;
     }
     let (found, expected) = message.rsplit_once(", expected ")?;

@@ -85,6 +85,10 @@ async fn listen(stage: Arc<Stage>, service: usize, mut events: broadcast::Receiv
                 let number: usize = stage.queue_named(&queue.to_string()).unwrap();
                 stage.holds(service, Circumstance::StreamReplaced(number), 0);
             }
+            // Its message id can be one that the client has drawn at random.
+            Ok(ClientEvent::MessageParked { queue, .. }) => {
+                stage.note(format_args!("service {service}: parks one of {queue}"));
+            }
             Ok(ClientEvent::Ready) => stage.note(format_args!("service {service}: ready")),
             Ok(event) if stage.is_recorded() => {
                 stage.note(format_args!("service {service}: {event:?}"))

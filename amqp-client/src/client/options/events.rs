@@ -50,6 +50,11 @@ impl Events {
             return self.broadcast(event);
         }
 
+        // Thousands can come at once, and must not push out the others.
+        if matches!(event, ClientEvent::MessageParked { .. }) && self.sender.len() >= CAPACITY / 2 {
+            return;
+        }
+
         let is_close = matches!(event, ClientEvent::Closed);
         if !self.state.lock().begin(is_close) {
             return;

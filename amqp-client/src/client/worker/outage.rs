@@ -104,8 +104,8 @@ impl Outage {
     ) -> Called {
         let any =
             |holds: fn(&Delivery) -> bool| messages.iter().any(|message| holds(message.as_ref()));
-        let _pause = (messages.first()).and_then(|message| message.as_ref().pause_subscription());
         loop {
+            let pause = (messages.first()).and_then(|first| first.as_ref().pause_subscription());
             let turn = self.turn.lock().await;
             let can_probe = || any(Delivery::is_outstanding) || any(Delivery::must_not_come_again);
             while let Some(NextProbe { due, last_failure }) = self.next_probe() {
@@ -126,7 +126,7 @@ impl Outage {
                     }
                 }
             }
-            drop(turn);
+            drop((turn, pause));
 
             if !any(Delivery::is_outstanding) {
                 return Called::Gone;

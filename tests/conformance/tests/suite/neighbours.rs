@@ -251,7 +251,7 @@ async fn suite_and_fuzzer_keep_to_their_own_names_and_keep_the_password() {
     let passed = report.results.iter().filter(|it| it.found.is_none());
     assert!(passed.count() > 600, "{text}");
     assert!(valid.1.contains(" 4 passed"), "{}", valid.1);
-    assert!(invalid.1.contains(" 24 passed"), "{}", invalid.1);
+    assert!(invalid.1.contains(" 23 passed"), "{}", invalid.1);
     assert!(witness.logins > 600 && witness.publishes > 1000 && !received.is_empty());
 }
 

@@ -128,10 +128,7 @@ fn the_error_of_json_has_nothing_of_the_body() {
             r#""{\"card\":4111}""#,
             "invalid type: string, expected struct Payment",
         ),
-        (
-            r#"{"4111":1}"#,
-            "unknown field, expected one of `card`, `method`",
-        ),
+        (r#"{"4111":1}"#, "unknown field"),
         (r#"{"method":"4111"}"#, "unknown variant, expected `Cash`"),
         (
             r#"{"never":"a, expected 4111"}"#,

@@ -218,8 +218,37 @@ async fn lost_connections_in_an_outage_cost_no_message() {
             sleep(10 * SECOND).await;
             assert_eq!(database.distinct_rows(), Vec::from_iter(0..5), "{row}");
             assert_nothing_has_failed(&stage.client, &database);
+            assert!(stage.ready("work.dead").is_empty(), "{row}");
+            assert!(stage.client.metrics().redelivered <= 10, "{row}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_call_after_an_outage_leaves_the_worker_its_consumer() {
+    let stage = Simulated::new(Classic).await;
+    stage.fill(0..2);
+    let (back, rows) = (Instant::now() + SECOND, Seen::default());
+    let stored = rows.clone();
+    let handle = move |message: Arc<Delivery>| {
+        let stored = stored.clone();
+        async move {
+            if Instant::now() < back {
+                return Err(HandlerError::unavailable("down"));
+            }
+            stored.push(number(message.body()));
+            if stored.all().len() == 2 {
+                sleep(3600 * SECOND).await;
+            }
+            Ok(())
+        }
+    };
+    let _running = Running::spawn(|stop| stage.worker().run(handle, stop)).await;
+    sleep(10 * SECOND).await;
+    cut(&stage.broker);
+    stage.fill(2..3);
+    sleep(60 * SECOND).await;
+    assert!(rows.all().contains(&2));
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,11 +8,14 @@ use amqp_client::QueueType::{Classic, Quorum};
 use amqp_client::prelude::*;
 use amqp_test_support::wait;
 
-use crate::consuming::queue::{Queue, Running, Seen, Stage, number};
+use crate::consuming::queue::{Queue, Running, Seen, Stage, number, sorted};
 
 on_each_stage!(
     a_dead_letter_comes_back_with_its_route_and_without_its_counts,
-    looks_drop_no_message_and_keep_the_order,
+    looks_drop_no_message,
+    a_look_shows_each_message_once_whatever_its_priority,
+    looks_at_a_full_queue_drop_no_message,
+    a_look_pushes_no_dead_letter_over_a_limit_in_bytes,
 );
 
 async fn until_length(client: &Client, queue: &str, length: u64) {
@@ -74,7 +77,7 @@ async fn a_dead_letter_comes_back_with_its_route_and_without_its_counts(stage: S
 }
 
 /// The client does not know the limit, and each look may count.
-async fn looks_drop_no_message_and_keep_the_order(stage: Stage) {
+async fn looks_drop_no_message(stage: Stage) {
     for kind in [Classic, Quorum] {
         let target = Queue::new(stage, kind).await;
         let limited = |queue: QueueDeclare| match kind {
@@ -94,12 +97,85 @@ async fn looks_drop_no_message_and_keep_the_order(stage: Stage) {
             };
             let replayed = client.replay(&dead.name, &target.name, choose).await;
             assert_eq!(replayed.unwrap(), u64::from(chosen < 10), "{kind:?}");
-            assert_eq!(seen, left, "{kind:?}");
+            assert_eq!(sorted(seen), left, "{kind:?}");
             left.retain(|&number| number != chosen);
             until_length(&client, &dead.name, left.len() as u64).await;
         }
         assert_eq!(target.rest().await, [4, 0], "{kind:?}");
-        assert_eq!(dead.rest().await, left, "{kind:?}");
+        assert_eq!(sorted(dead.rest().await), left, "{kind:?}");
+    }
+}
+
+async fn look(queue: &Queue, client: &Client) -> Vec<u32> {
+    let mut seen = Vec::new();
+    let note = |message: &amqp_client::proto::Delivery| {
+        seen.push(number(message.body()));
+        false
+    };
+    client.replay(&queue.name, &queue.name, note).await.unwrap();
+    until_length(client, &queue.name, seen.len() as u64).await;
+    sorted(seen)
+}
+
+/// On RabbitMQ 4.3, a dead letter brings the count of its `failures` with it.
+async fn dead_letter(stage: Stage, dead: &Queue, messages: Vec<Message>, failures: usize) {
+    let feeding = |queue: QueueDeclare| {
+        let queue = queue.dead_letter_exchange("");
+        queue.dead_letter_routing_key(&dead.name)
+    };
+    let queue = Queue::with(stage, Quorum, feeding).await;
+    let client = queue.client().await;
+    for (earlier, message) in messages.into_iter().enumerate() {
+        queue.publish("", &queue.name, message).await;
+        for failure in 1..=failures {
+            until_length(&client, &queue.name, 1).await;
+            let got = client.get(&queue.name).await.unwrap().unwrap();
+            match failure < failures {
+                true => got.requeue_as_failed(),
+                false => got.reject(),
+            };
+        }
+        until_length(&client, &dead.name, earlier as u64 + 1).await;
+    }
+}
+
+async fn a_look_shows_each_message_once_whatever_its_priority(stage: Stage) {
+    let dead = Queue::new(stage, Quorum).await;
+    let priority = |number| if number < 2 { 9 } else { 1 };
+    let message = |number: u32| Message::new(number.to_string()).priority(priority(number));
+    dead_letter(stage, &dead, (0..10).map(message).collect(), 2).await;
+    let client = dead.client().await;
+    for _ in 0..3 {
+        assert_eq!(look(&dead, &client).await, Vec::from_iter(0..10));
+    }
+}
+
+async fn looks_at_a_full_queue_drop_no_message(stage: Stage) {
+    let full = |queue: QueueDeclare| {
+        let queue = queue.max_length(9).overflow(QueueOverflow::RejectPublish);
+        queue.delivery_limit(3)
+    };
+    let dead = Queue::with(stage, Quorum, full).await;
+    // A quorum queue takes one more than its limit.
+    dead.fill(0..10).await;
+    let client = dead.client().await;
+    for _ in 0..8 {
+        assert_eq!(look(&dead, &client).await, Vec::from_iter(0..10));
+    }
+}
+
+async fn a_look_pushes_no_dead_letter_over_a_limit_in_bytes(stage: Stage) {
+    for failures in [1, 2] {
+        let dead = Queue::with(stage, Quorum, |queue| queue.max_length_bytes(4000)).await;
+        let message = |number: u32| Message::new(format!("{number:0300}"));
+        dead_letter(stage, &dead, (0..9).map(message).collect(), failures).await;
+        let client = match failures {
+            1 => dead.client().await,
+            _ => dead.client_that_knows().await,
+        };
+        for _ in 0..3 {
+            assert_eq!(look(&dead, &client).await, Vec::from_iter(0..9));
+        }
     }
 }
 

@@ -134,3 +134,19 @@ async fn calls_that_hang_show_in_the_metrics_in_health_and_once_in_the_log() {
     sleep(SECOND).await;
     assert!(stage.client.metrics().oldest_call.is_zero());
 }
+
+#[tokio::test(start_paused = true)]
+async fn many_parked_messages_displace_no_other_event() {
+    let stage = Simulated::new(Quorum).await;
+    stage.fill(0..300);
+    let options = over_pipes(quick(ConnectOptions::new()), stage.broker.clone());
+    let mut events = options.events();
+    let client = connect(options).await;
+    let fail = |_| ready(Err(HandlerError::permanent("no stock")));
+    let run = client.worker("work").run(fail, sleep(10 * SECOND));
+    run.await.unwrap();
+
+    assert_eq!(counts(&client), [0, 300, 0]);
+    let first = events.try_recv();
+    assert!(matches!(first, Ok(ClientEvent::Connected)), "{first:?}");
+}

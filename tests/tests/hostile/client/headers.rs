@@ -47,7 +47,8 @@ const NUMBERS: [&str; 6] = [
 ];
 
 /// The other headers that it reads, except `x-death`.
-const OTHERS: [&str; 13] = [
+const OTHERS: [&str; 14] = [
+    "x-copied-by",
     "x-saved-route",
     "x-error",
     "x-failed-at",

@@ -1,77 +1,140 @@
 //! Leaves the messages that a replay has taken, but not moved, in their queue.
 //!
-//! A requeue keeps a message as it is, but a quorum queue drops one that has gone back too often,
-//! and no client can see that limit. So a message that has a count is replaced by a copy at the end
-//! of the queue, which counts from zero. The messages behind it are copied too, to keep the order.
+//! A requeue keeps a message as it is, but a quorum queue drops one that has gone back too often.
+//! So such a message is replaced by a copy at the end of the queue, which counts from zero.
+//!
+//! A full queue refuses copies until enough of its messages are taken, so those are tried again.
 
 use std::time::Duration;
 
-use amqp_codec::ShortStr;
+use amqp_codec::{ShortStr, Value};
 
+use super::ROUND_BYTES;
 use crate::api::{self, Acker};
+use crate::client::consume::delivery_limit::DeliveryLimit;
 use crate::client::consume::saved_copy;
-use crate::client::publish::failure::PublishFailure;
+use crate::client::publish::failure::{FailureReason, PublishFailure};
 use crate::client::publish::publisher::Publisher;
+use crate::proto;
+
+/// The number of the replay that has made a copy. With a high priority, it comes again at once.
+pub(super) const COPIED_BY: &str = "x-copied-by";
 
 /// How long the broker may take to confirm the copies. It is short, because a requeue remains.
 const COPY_DEADLINE: Duration = Duration::from_secs(5);
+const COPY_ATTEMPTS: u32 = 2;
+/// The most messages that wait for room.
+const REFUSED_MAX: usize = 4096;
 
 /// Belongs to one channel.
 pub(super) struct Staying {
     publisher: Publisher,
     queue: ShortStr<'static>,
-    /// Whether each further message is copied.
-    is_copying: bool,
+    limit: DeliveryLimit,
+    replay: i64,
+    /// The messages that still need a copy, oldest first.
+    uncopied: Vec<api::Delivery>,
+    /// How many of those the queue has refused at the last try.
+    refused: usize,
     /// The last of the messages that stay unacked until the end, so that they do not come again.
     last_held: Option<Acker>,
-    pub(super) held: u64,
+    /// How many messages were added, apart from the replay's own copies.
+    pub(super) added: u64,
     pub(super) copied: u64,
 }
 
 impl Staying {
-    /// `delivery_limit` is the one that the topology states.
     pub(super) fn new(
         publisher: Publisher,
         queue: ShortStr<'static>,
-        delivery_limit: Option<u64>,
+        limit: DeliveryLimit,
+        replay: i64,
     ) -> Self {
         Staying {
-            publisher: publisher.deadline(COPY_DEADLINE),
+            publisher: publisher.deadline(COPY_DEADLINE).attempts(COPY_ATTEMPTS),
             queue,
-            is_copying: delivery_limit == Some(0),
+            limit,
+            replay,
+            uncopied: Vec::new(),
+            refused: 0,
             last_held: None,
-            held: 0,
+            added: 0,
             copied: 0,
         }
     }
 
-    /// Fails if a copy is not confirmed. Its message is then held, like those without a count.
+    /// Fails if the broker neither confirms nor refuses a copy. Its message is then held.
     pub(super) async fn add(&mut self, messages: Vec<api::Delivery>) -> Result<(), PublishFailure> {
+        for message in messages {
+            self.added += u64::from(!is_copy_of(self.replay, &message));
+            match self.limit.may_drop_after_look(message.delivery_count()) {
+                true => self.uncopied.push(message),
+                false => self.hold(message),
+            }
+        }
+        // The doubling keeps the work for a full queue linear.
+        if self.uncopied.len() < 2 * self.refused && !self.is_crowded() {
+            return Ok(());
+        }
+
+        let result = self.copy().await;
+        if self.is_crowded() {
+            self.hold_uncopied();
+        }
+        result
+    }
+
+    /// Tries the refused copies once more, and requeues all other messages.
+    pub(super) async fn finish(&mut self) {
+        // A requeue remains.
+        let _ = self.copy().await;
+        self.hold_uncopied();
+        if let Some(last) = self.last_held.take() {
+            // If this fails, the end of the channel has put the messages back.
+            let _ = last.requeue_multiple();
+        }
+    }
+
+    fn is_crowded(&self) -> bool {
+        let bytes: usize = self.uncopied.iter().map(|message| message.size()).sum();
+        self.uncopied.len() >= REFUSED_MAX || bytes >= ROUND_BYTES
+    }
+
+    async fn copy(&mut self) -> Result<(), PublishFailure> {
+        let originals = std::mem::take(&mut self.uncopied);
         let publisher = self.publisher.clone();
         let mut copies = publisher.batch();
-        let mut originals = Vec::new();
-        for message in messages {
-            self.is_copying |= message.delivery_count() > 0;
-            if self.is_copying {
-                copies.add("", &self.queue, saved_copy::of(&message, &self.queue));
-                originals.push(message);
-            } else {
-                self.hold(message);
-            }
+        for original in &originals {
+            let copy = saved_copy::of(original, &self.queue).header(COPIED_BY, self.replay);
+            copies.add("", &self.queue, copy);
         }
 
         let mut result = Ok(());
         for (original, outcome) in originals.into_iter().zip(copies.finish().await) {
             match outcome {
                 // If the ack fails, the channel has ended, and the queue has both.
-                Ok(_) => self.copied += u64::from(original.ack().is_ok()),
+                Ok(_) => {
+                    let is_first = !is_copy_of(self.replay, &original);
+                    self.copied += u64::from(original.ack().is_ok() && is_first);
+                }
+                Err(failure) if matches!(failure.reason, FailureReason::Rejected) => {
+                    self.uncopied.push(original);
+                }
                 Err(failure) => {
                     self.hold(original);
                     result = result.and(Err(failure));
                 }
             }
         }
+        self.refused = self.uncopied.len();
         result
+    }
+
+    fn hold_uncopied(&mut self) {
+        self.refused = 0;
+        for message in std::mem::take(&mut self.uncopied) {
+            self.hold(message);
+        }
     }
 
     fn hold(&mut self, message: api::Delivery) {
@@ -83,14 +146,9 @@ impl Staying {
             .into_iter()
             .chain([acker])
             .max_by_key(number);
-        self.held += 1;
     }
+}
 
-    /// Requeues the held messages. All others must be settled.
-    pub(super) fn release(self) {
-        if let Some(last) = self.last_held {
-            // If this fails, the end of the channel has put the messages back.
-            let _ = last.requeue_multiple();
-        }
-    }
+pub(super) fn is_copy_of(replay: i64, message: &proto::Delivery) -> bool {
+    message.header(COPIED_BY).as_ref().and_then(Value::as_i64) == Some(replay)
 }
