@@ -26,7 +26,7 @@ async fn main() -> ExitCode {
     match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            say(&error);
+            say(&without_uri(error));
             ExitCode::FAILURE
         }
     }

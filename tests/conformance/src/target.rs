@@ -48,9 +48,9 @@ pub enum TargetError {
     /// Not UTF-8 when percent-decoded.
     #[error("the {0} is not UTF-8")]
     NotUtf8(&'static str),
-    /// A path of more than one segment, a name above 255 bytes, or one with `password=` in it.
+    /// A path of more than one segment, a name above 255 bytes, or one that may hold a password.
     #[error(
-        "the virtual host {0:?} is not one segment of at most 255 bytes; write a slash in it as %2f, and = as %3d"
+        "the virtual host {0:?} is not one segment of at most 255 bytes; write a slash in it as %2f, = as %3d, and @ as %40"
     )]
     Vhost(String),
     /// The host has no address.
@@ -109,14 +109,14 @@ impl Target {
             "amqps" => 5671,
             other => return Err(TargetError::Scheme(other.to_owned())),
         };
-        // With a slash too few or too many, the login would count as the virtual host.
-        if url.host().is_none() && url.path().contains('@') {
-            return Err(url::ParseError::EmptyHost.into());
-        }
         // An unescaped character or a wrong separator puts a password into the host or the path.
         let may_be_secret: bool = url[Position::BeforeHost..].contains('@')
             || url[Position::BeforeHost..Position::AfterPath].contains(['=', '&', ';']);
         let quote = |part: &str| if may_be_secret { "***" } else { part }.to_owned();
+        // A slash too few or too many has turned the login into a path, which reports would show.
+        if url.username().is_empty() && url.path().contains('@') {
+            return Err(TargetError::Vhost(quote(url.path())));
+        }
         let decode = |text: &str, what| {
             percent_decode_str(text)
                 .decode_utf8()
@@ -303,9 +303,9 @@ mod tests {
     fn what_is_no_target() {
         let error = |url: &str| Target::parse(url).expect_err(url);
         assert!(matches!(error("127.0.0.1:5672"), TargetError::Url(_)));
-        for slashes in ["", "/", "///"] {
-            let url = format!("amqp:{slashes}user:secret@127.0.0.1");
-            assert!(matches!(error(&url), TargetError::Url(_)), "{url}");
+        for start in ["user:", "/user:", "///user:", "//127.0.0.1:1/"] {
+            let error = error(&format!("amqp:{start}secret@127.0.0.1"));
+            assert!(matches!(error, TargetError::Vhost(shown) if shown == "***"));
         }
         assert!(matches!(
             error("amqps://127.0.0.1?verify=no"),

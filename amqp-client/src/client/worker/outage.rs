@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Each call waits in its own task, so no message changes its place. The call that has waited
-//! longest is the *probe*.
+//! longest is the *probe*. One that runs into the time limit leaves that role to the next call.
 //!
 //! The broker can take the waiting messages back, as at its consumer timeout. Their calls then
 //! leave, and the subscription gets a new consumer only when all have left. A queue that counts
@@ -28,6 +28,7 @@ use super::obstacles::{Obstacle, Obstacles};
 use super::stop::StopSignal;
 use crate::client::backoff::Backoff;
 use crate::client::consume::delivery::Delivery;
+use crate::client::metrics::snapshot::Failure;
 use crate::mutex::Mutex;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
@@ -120,6 +121,10 @@ impl Outage {
                 }
                 match call().await {
                     Err(failed) if failed.blame == Blame::Outage => self.prolong(failed),
+                    // That may be the fault of the message, but shows no recovery.
+                    Err(failed) if matches!(failed.kind, Failure::Timeout) => {
+                        return Called::AfterOutage(Err(failed));
+                    }
                     result => {
                         self.end("the handler is available again, so the worker goes on");
                         return Called::AfterOutage(result);

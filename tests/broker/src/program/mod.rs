@@ -62,7 +62,7 @@ async fn start(options: &Options) -> Result<Broker, String> {
     }
     for path in &options.definitions {
         builder = load(builder, path, options.virtual_host.as_deref())
-            .map_err(|error| without_uri(format!("cannot load {path:?}: {error}")))?;
+            .map_err(|error| format!("cannot load {path:?}: {error}"))?;
     }
     let started = match options.partial {
         true => builder.start_partial().await,

@@ -144,6 +144,31 @@ async fn a_failure_of_the_message_ends_the_outage_and_counts() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_call_that_hangs_ends_no_outage() {
+    let stage = Simulated::new(Quorum).await;
+    stage.fill(0..20);
+    let began = Instant::now();
+    let handle = move |_| async move {
+        match began.elapsed().as_secs() {
+            0..5 => return Err(HandlerError::unavailable("down")),
+            5..60 => sleep(3600 * SECOND).await,
+            _ => {}
+        }
+        Ok(())
+    };
+    let worker = stage.worker().time_limit(10 * SECOND);
+    let _running = Running::spawn(|stop| worker.run(handle, stop)).await;
+    for _ in 0..5 {
+        sleep(11 * SECOND).await;
+        assert!(!stage.client.health().is_ready());
+    }
+    assert!((1..=5).contains(&stage.client.metrics().retried));
+
+    sleep(30 * SECOND).await;
+    assert_eq!(stage.client.health().not_ready(), []);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stop_ends_an_outage_at_once_and_keeps_the_messages() {
     for (kind, keeper) in [(Classic, "work"), (Quorum, "work"), (Stream, "work.parked")] {
         for way in WAYS {

@@ -164,7 +164,7 @@ impl Reader<'_> {
 /// Whether the pattern at this key is a usual way to match every routing key.
 fn allows_all(item: &mut Object, key: &str) -> bool {
     item.need::<String>(key)
-        .is_ok_and(|pattern| matches!(&*pattern, ".*" | "^.*" | ".*$" | "^" | "(.*)"))
+        .is_ok_and(|pattern| matches!(&*pattern, ".*" | "^.*" | ".*$" | "^.*$" | "^" | "(.*)"))
 }
 
 fn hashed(

@@ -67,7 +67,7 @@ pub(super) fn check_policy(definition: &Table<'_>) -> Result<(), String> {
     }
     for (key, value) in definition {
         if !fits(&key.to_string_lossy(), &value) {
-            return Err(format!("{value:?} is no valid {key}"));
+            return Err(format!("the value of {key} is not valid"));
         }
     }
 

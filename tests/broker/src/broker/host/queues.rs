@@ -67,6 +67,10 @@ impl<S: Subscriber> VirtualHost<S> {
         mut declare: method::Declare<'static>,
     ) -> Result<method::Declare<'static>, Refusal> {
         declare.durable &= !declare.exclusive;
+        // Some versions export a missing type like this.
+        if declare.arguments.get_str("x-queue-type") == Some("undefined") {
+            declare.arguments.remove("x-queue-type");
+        }
         if !declare.arguments.contains_key("x-queue-type") {
             let name = self.default_queue_type(&declare);
             // RabbitMQ sorts the table here, which decides the argument that an error names.

@@ -91,7 +91,7 @@ fn on_route<'r>(loss: &'r Loss<'_>, limit: u64) -> Option<Found<'r>> {
         Loss::NoRoute(route) => (
             Finding::UnroutableDeadLetters,
             route,
-            "because no queue of the export gets it",
+            "because no queue is bound for its key, which another queue's dead-letter key may have replaced",
         ),
         Loss::Cycle(route) => (Finding::DeadLetterCycle, route, "as a cycle"),
     };
