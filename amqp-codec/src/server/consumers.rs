@@ -70,7 +70,8 @@ impl Consumers {
         consume: &basic::Consume<'static>,
         config: &Config,
     ) {
-        let (tag, no_ack) = (consume.consumer_tag.clone(), consume.no_ack);
+        let tag = consume.consumer_tag.clone();
+        let no_ack = consume.no_ack;
         let waits_without_acks = config.imitates(Quirk::ChannelPrefetchHoldsNoAck)
             && consume.queue != "amq.rabbitmq.reply-to";
         self.by_tag.insert(tag.clone(), serial);

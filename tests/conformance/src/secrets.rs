@@ -16,7 +16,8 @@ pub(crate) fn masked(argument: &str) -> String {
 
 /// Where a file is no valid JSON of its kind, and why.
 pub(crate) fn json_error(error: &serde_json::Error) -> String {
-    let (line, column) = (error.line(), error.column());
+    let line = error.line();
+    let column = error.column();
     let message = error.to_string();
     let message = message.trim_end_matches(&format!(" at line {line} column {column}"));
     format!("line {line}, column {column}: {}", without_content(message))
@@ -28,7 +29,8 @@ pub(crate) fn toml_error(error: &toml::de::Error, text: &str) -> String {
     let before = text.get(..start).unwrap_or(text);
     let line = before.split('\n').count();
     let column = before.chars().rev().take_while(|char| *char != '\n');
-    let (column, message) = (column.count() + 1, without_content(error.message()));
+    let column = column.count() + 1;
+    let message = without_content(error.message());
     format!("line {line}, column {column}: {message}")
 }
 

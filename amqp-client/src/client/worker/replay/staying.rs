@@ -38,7 +38,7 @@ pub(super) struct Staying {
     refused: usize,
     /// The last of the messages that stay unacked until the end, so that they do not come again.
     last_held: Option<Acker>,
-    /// How many messages were added, apart from the replay's own copies.
+    /// How many messages were added, apart from the replay's own copies that are only held.
     pub(super) added: u64,
     pub(super) copied: u64,
 }
@@ -66,8 +66,10 @@ impl Staying {
     /// Fails if the broker neither confirms nor refuses a copy. Its message is then held.
     pub(super) async fn add(&mut self, messages: Vec<api::Delivery>) -> Result<(), PublishFailure> {
         for message in messages {
-            self.added += u64::from(!is_copy_of(self.replay, &message));
-            match self.limit.may_drop_after_look(message.delivery_count()) {
+            let needs_copy = self.limit.may_drop_after_look(message.delivery_count());
+            // A copy of a copy counts, or the replay might never end.
+            self.added += u64::from(needs_copy || !is_copy_of(self.replay, &message));
+            match needs_copy {
                 true => self.uncopied.push(message),
                 false => self.hold(message),
             }
@@ -113,10 +115,7 @@ impl Staying {
         for (original, outcome) in originals.into_iter().zip(copies.finish().await) {
             match outcome {
                 // If the ack fails, the channel has ended, and the queue has both.
-                Ok(_) => {
-                    let is_first = !is_copy_of(self.replay, &original);
-                    self.copied += u64::from(original.ack().is_ok() && is_first);
-                }
+                Ok(_) => self.copied += u64::from(original.ack().is_ok()),
                 Err(failure) if matches!(failure.reason, FailureReason::Rejected) => {
                     self.uncopied.push(original);
                 }
