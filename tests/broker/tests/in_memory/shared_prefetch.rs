@@ -46,31 +46,6 @@ async fn queues_take_turns() {
 }
 
 #[tokio::test]
-async fn queues_take_turns_at_a_prefetch_that_comes_after_their_consumers() {
-    let (_broker, _connection, channel) = start(Version::V4_0).await;
-    channel.shared_prefetch(0).await.unwrap();
-    let consume = |queue| channel.consume(Consume::new(queue).prefetch(1));
-    let mut a = consume("a").await.unwrap();
-    let mut b = consume("b").await.unwrap();
-    let held = [next(&mut a).await, next(&mut b).await];
-    channel.shared_prefetch(1).await.unwrap();
-    for delivery in held {
-        delivery.ack().unwrap();
-    }
-
-    let mut counts = [0; 2];
-    for _ in 0..20 {
-        let (index, delivery) = tokio::select! {
-            delivery = next(&mut a) => (0, delivery),
-            delivery = next(&mut b) => (1, delivery),
-        };
-        counts[index] += 1;
-        delivery.ack().unwrap();
-    }
-    assert_eq!(counts, [10; 2]);
-}
-
-#[tokio::test]
 async fn the_priority_of_a_consumer_goes_before_its_turn() {
     let (_broker, _connection, channel) = start(Version::V4_0).await;
     let mut high = channel

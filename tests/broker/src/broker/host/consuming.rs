@@ -70,8 +70,9 @@ impl<S: Subscriber> VirtualHost<S> {
                 prefetch: match (prefetch.consumer, rules.turns) {
                     // Only the connection knows the current limit.
                     _ if node.quirks.contains(&Quirk::QosChangesConsumers) => usize::MAX,
-                    // Only the connection knows whose turn it is, if the channel has or gets a prefetch.
-                    (_, Turns::Classic) => usize::MAX,
+                    // Only the connection knows whose turn it is.
+                    _ if prefetch.channel != 0 => usize::MAX,
+                    (0, Turns::Classic) => usize::MAX,
                     (0, Turns::Quorum { .. }) => QUORUM_PREFETCH,
                     (limit, _) => limit.into(),
                 },

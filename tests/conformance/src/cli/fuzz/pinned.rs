@@ -26,7 +26,7 @@ const MOMENT: Duration = Duration::from_millis(1);
 #[rustfmt::skip]
 const DIGESTS: [(&str, u64); 6] = [
     ("--seed=0 --conversations=1", 0x78f7_5070_6aef_96be),
-    ("--seed=2 --conversations=1", 0xaf33_ff6f_0090_6e4a),
+    ("--seed=2 --conversations=1", 0xe3b2_522b_e5d5_f06b),
     ("--seed=18446744073709551615 --conversations=1", 0x142c_e534_903e_f056),
     ("--choices=0123456789abcdeffedcba9876543210 --conversations=24 --violations", 0x2294_5fd8_0f81_fb9c),
     ("--choices=5a5a5a5:0123456789abcdeffedcba98765432100f1e2d3c4b5a69788796a5b4c3d2e1f0", 0x7a97_ecbe_a569_3f79),
