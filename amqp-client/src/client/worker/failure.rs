@@ -48,8 +48,8 @@ impl HandlerError {
     /// The call counts as no attempt, and its messages keep their places. The worker begins no new
     /// call, and repeats one with pauses of up to 5 seconds. It goes on in full when that call has
     /// any other result. At its [time limit](crate::client::Worker::time_limit) the call fails as usual,
-    /// and the worker goes on waiting with the next message.
-    /// Meanwhile, [health](crate::client::NotReady::Handling) is not ready. The
+    /// and the worker goes on waiting with the next message. In an outage,
+    /// [health](crate::client::NotReady::Handling) is not ready. The
     /// [guide](crate::guide::retries#outages) has the details.
     ///
     /// **Do not return this for a failure that depends on the message**, because one such message

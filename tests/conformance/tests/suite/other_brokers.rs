@@ -387,7 +387,8 @@ async fn damage_fails_the_run_unless_the_profile_lists_the_check() {
         declare.arguments.remove("x-dead-letter-strategy");
     });
     let broker = broker([at_most_once]).await;
-    let (checks, unaware) = (format!("--filter {NO_ROUTE}"), unmarked(&[]));
+    let checks = format!("--filter {NO_ROUTE}");
+    let unaware = unmarked(&[]);
     let (plain, old) = tokio::join!(
         run(&broker.url, None, &checks),
         run(&broker.url, Some(&unaware), &checks)
