@@ -205,13 +205,29 @@ impl Channel {
         let select = |view: &mut View<'_>, request| view.select_confirms(request, options);
         let call = self.core.send(select)?;
         call.reply::<confirm::Select>().await?;
-        Ok(Channel {
+        Ok(self.into_confirms(wait))
+    }
+
+    /// Like [`confirm_select_with`](Self::confirm_select_with) on a channel without a mode, but
+    /// does not wait for the reply.
+    #[cfg(feature = "client")]
+    pub(crate) fn confirm_select_ahead(
+        self,
+        options: ConfirmOptions,
+    ) -> Result<ConfirmChannel, Error> {
+        let wait = options.wait;
+        self.core.with(|view| view.select_confirms_ahead(options))?;
+        Ok(self.into_confirms(wait))
+    }
+
+    fn into_confirms(self, wait: Duration) -> ConfirmChannel {
+        Channel {
             core: self.core,
             mode: Confirms {
                 wait,
                 reported: Reported::default(),
             },
-        })
+        }
     }
 
     /// Puts the channel in transaction mode (tx.select).

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use amqp_codec::connection::{TuneOk, UpdateSecret};
-use amqp_codec::{MethodId, ReplyCode, ShortStr, TooLong};
+use amqp_codec::{ReplyCode, ShortStr, TooLong};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 
-use super::{Channel, Events};
+use super::{Channel, Events, OpeningChannel};
 use crate::auth::Secret;
 use crate::config::ConnectOptions;
 use crate::driver::discards::Discards;
@@ -118,20 +118,15 @@ impl Connection {
                 Err(UsageError::TooManyChannels { .. })
                     if began.elapsed() < self.core.rpc_deadline()
                         && self.core.shared().wait_for_pausing_channel().await => {}
-                opening => return opening?.await,
+                opening => return opening?.opened().await,
             }
         }
     }
 
-    /// Takes a channel number and sends channel.open. The future waits for the reply.
-    pub(crate) fn start_channel(
-        &self,
-    ) -> Result<impl Future<Output = Result<Channel, Error>> + use<>, UsageError> {
+    /// Takes a channel number and sends channel.open.
+    pub(crate) fn start_channel(&self) -> Result<OpeningChannel, UsageError> {
         let (channel, call) = self.core.open_channel()?;
-        Ok(async move {
-            call.answer(MethodId::CHANNEL_OPEN).await?;
-            Ok(Channel::new(channel))
-        })
+        Ok(OpeningChannel::new(Channel::new(channel), call))
     }
 
     /// Replaces the secret of the connection (RabbitMQ's connection.update-secret). This is typically used to renew an

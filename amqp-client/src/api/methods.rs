@@ -14,7 +14,7 @@ use crate::declare::{
 use crate::driver::View;
 use crate::error::{Closed, Error};
 use crate::names::short;
-use crate::proto::{ChannelId, DeliveryTag};
+use crate::proto::{ChannelId, DeliveryTag, Gets};
 
 impl<M> Channel<M> {
     /// Returns the channel's id. A later channel that reuses the channel number has a different id.
@@ -484,12 +484,36 @@ impl<M> Channel<M> {
     }
 
     /// Sends each get without waiting for the replies to earlier ones. All must be alike.
-    pub(crate) fn with_pipelined_gets(self) -> Result<Self, Error> {
+    pub(crate) fn with_pipelined_gets(self, gets: Gets) -> Result<Self, Error> {
         self.core.with(|view| {
-            view.pipeline_gets();
+            view.pipeline_gets(gets);
             Ok(())
         })?;
         Ok(self)
+    }
+
+    /// Whether the channel is open, and waits for neither a reply nor a settlement.
+    pub(crate) fn is_at_rest(&self) -> bool {
+        matches!(self.core.with(|view| Ok(view.is_at_rest())), Ok(true))
+    }
+
+    /// Whether the channel is at rest, and all its settlements are in effect.
+    pub(crate) fn is_finished(&self) -> bool {
+        matches!(self.core.with(|view| Ok(view.is_finished())), Ok(true))
+    }
+
+    /// Records that a reply has followed all no-wait methods, so that no later error is theirs.
+    pub(crate) fn note_all_answered(&self) {
+        self.if_open(|view| view.note_all_answered());
+    }
+
+    /// Closes the channel as a drop would, even if it has other handles.
+    pub(crate) fn start_close(&self) {
+        self.if_open(|view| view.close_when_settled(None));
+    }
+
+    fn if_open(&self, act: impl FnOnce(&mut View<'_>)) {
+        let _ = self.core.with(|view| view.check_open().map(|()| act(view)));
     }
 
     /// Keeps no messages for [`returns`](Self::returns), which nobody will call.

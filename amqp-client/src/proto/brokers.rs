@@ -45,6 +45,9 @@ pub(crate) struct Behaviour {
     pub(crate) changes_prefetch: bool,
     /// basic.get-ok tells how many messages are left.
     pub(crate) counts_in_get: bool,
+    /// A channel handles what follows channel.open or confirm.select, even if that is sent before
+    /// their replies. The broker refuses neither of them without closing the connection.
+    pub(crate) reads_ahead: bool,
     /// Direct reply-to works, whether or not the broker announces it.
     pub(crate) replies_directly: bool,
     /// Only a stream accepts a consumer with `x-stream-offset`, so such a consumer finds out the type of a queue.
@@ -94,6 +97,7 @@ impl Behaviour {
         keeps_dead_letters: false,
         changes_prefetch: false,
         counts_in_get: false,
+        reads_ahead: false,
         replies_directly: false,
         refuses_offset_without_stream: false,
         starts_at_oldest: false,
@@ -124,6 +128,7 @@ impl Behaviour {
                 keeps_dead_letters: true,
                 changes_prefetch: false,
                 counts_in_get: true,
+                reads_ahead: true,
                 replies_directly: true,
                 refuses_offset_without_stream: true,
                 starts_at_oldest: false,
@@ -151,6 +156,7 @@ impl Behaviour {
                 keeps_dead_letters: false,
                 changes_prefetch: true,
                 counts_in_get: true,
+                reads_ahead: false,
                 replies_directly: true,
                 refuses_offset_without_stream: false,
                 starts_at_oldest: true,

@@ -9,7 +9,7 @@ use amqp_codec::link::{Backlog, Outgoing};
 use amqp_codec::{MethodFields, MethodId, ShortStr, basic, channel, confirm, frame, queue, tx};
 
 use self::deliveries::Early;
-use self::life::{Life, Past};
+use self::life::{Life, Past, Trigger};
 use self::order::Deferred;
 use super::acks::Acks;
 use super::brokers::Behaviour;
@@ -204,6 +204,21 @@ impl<P: PublishData> Channel<P> {
         self.life == Life::Open
     }
 
+    /// Lets calls follow channel.open without waiting for its reply.
+    pub(super) fn use_early(&mut self, shared: &mut Shared<P>) {
+        self.advance(Trigger::UseEarly, shared);
+    }
+
+    /// Whether the channel is at rest, and all its settlements are in effect.
+    pub(super) fn is_finished(&self, shared: &Shared<P>) -> bool {
+        self.is_at_rest() && !self.sent.has_unread() && self.wait_before_close(shared).is_none()
+    }
+
+    /// Whether the channel is open, and waits for neither a reply nor a settlement.
+    pub(super) fn is_at_rest(&self) -> bool {
+        self.is_open() && !self.has_request() && self.unsettled.len() == 0
+    }
+
     /// Returns the error for a call on a channel that is not open.
     #[cold]
     pub(super) fn not_open_error(&self) -> UsageError {
@@ -330,6 +345,16 @@ impl<P: PublishData> Channel<P> {
             Select::Tx => self.call(request, &tx::Select {}, shared),
         }
         self.mode = Mode::Selecting(select);
+    }
+
+    /// Enters confirm mode without waiting for select-ok.
+    pub(super) fn select_confirms_ahead(
+        &mut self,
+        options: ConfirmOptions,
+        shared: &mut Shared<P>,
+    ) {
+        self.queue(self.rpc(None, &confirm::Select::default()), shared);
+        self.mode = Mode::Confirm(Box::new(Publishes::new(options, shared.broker)));
     }
 
     /// Commits or rolls back. The transaction ends here, even if the method has to wait for earlier ones.

@@ -181,6 +181,8 @@ pub use ids::{ChannelId, ConsumerId, PublishId, PublishSeq, RequestId};
 pub use input::Input;
 pub use login::{Answer, Authenticator, Challenge};
 pub use publishes::{ConfirmStatus, PublishData, PublishState, RoomNeeded};
+#[cfg(feature = "tokio")]
+pub(crate) use rpc::Gets;
 pub use trace::{trace_received, trace_sent};
 pub use view::{ChannelView, Permit};
 

@@ -52,6 +52,10 @@ impl Sent {
         self.unread_before_request = false;
     }
 
+    pub(super) fn has_unread(&self) -> bool {
+        self.unread_before_request || self.unread_after_request
+    }
+
     /// Returns whether a plain publish or a settlement may be unread, and forgets it.
     pub(super) fn take_unread(&mut self) -> bool {
         take(&mut self.unread_before_request) | take(&mut self.unread_after_request)

@@ -7,11 +7,14 @@ use amqp_codec::connection::TuneOk;
 use amqp_codec::frame::{FRAME_MIN_SIZE, method_frame_len};
 use amqp_codec::{EncodeError, MethodFields, ReplyCode, ShortStr, basic, tx};
 
+use super::channel::life::Life;
 use super::channel::{Channel, Mode, Select, Shared};
 use super::delivery::{Delivery, DeliveryTag, Settle};
 use super::ids::{ChannelId, ConsumerId, RequestId};
 use super::publishes::PublishData;
 use super::queue_types::KnownType;
+use super::rpc::Gets;
+use super::sent::Refusable;
 use crate::config::ConfirmOptions;
 use crate::error::{CloseCause, Closed, UsageError};
 
@@ -65,6 +68,7 @@ impl<P: PublishData> ChannelView<'_, P> {
     pub(crate) fn check_open(&self) -> Result<(), UsageError> {
         match self.channel.is_open() {
             true => Ok(()),
+            false if self.channel.life == Life::OpeningInUse => Ok(()),
             false => Err(self.channel.not_open_error()),
         }
     }
@@ -180,8 +184,41 @@ impl<P: PublishData> ChannelView<'_, P> {
     }
 
     /// Sends each get without waiting for the replies to earlier ones. All must be alike.
-    pub(crate) fn pipeline_gets(&mut self) {
-        self.channel.pipeline_gets();
+    pub(crate) fn pipeline_gets(&mut self, gets: Gets) {
+        self.channel.pipeline_gets(gets);
+    }
+
+    /// Lets calls follow channel.open at once, if the broker takes that. Returns whether it does.
+    pub(crate) fn use_early(&mut self) -> bool {
+        if self.shared.broker.reads_ahead {
+            self.channel.use_early(self.shared);
+        }
+        self.shared.broker.reads_ahead
+    }
+
+    /// Records that a reply has followed all no-wait methods, so that no later error is theirs.
+    pub(crate) fn note_all_answered(&mut self) {
+        self.channel.sent.refusable = Refusable::default();
+    }
+
+    /// Whether the channel is open, and waits for neither a reply nor a settlement.
+    pub(crate) fn is_at_rest(&self) -> bool {
+        self.channel.is_at_rest()
+    }
+
+    /// Whether the channel is at rest, and all its settlements are in effect.
+    pub(crate) fn is_finished(&self) -> bool {
+        self.channel.is_finished(self.shared)
+    }
+
+    /// Puts a new channel in confirm mode, and takes publishes at once.
+    pub(crate) fn select_confirms_ahead(
+        &mut self,
+        options: ConfirmOptions,
+    ) -> Result<(), UsageError> {
+        self.check_open()?;
+        self.channel.select_confirms_ahead(options, self.shared);
+        Ok(())
     }
 
     /// Puts the channel in confirm mode. The channel refuses publishes until the reply arrives.

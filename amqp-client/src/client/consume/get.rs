@@ -1,6 +1,7 @@
 //! Takes one message from a queue.
 //!
-//! Later gets from the queue share the channel while any of its messages is unsettled.
+//! Later gets from the queue share the channel while any of its messages is unsettled, and for a
+//! moment after that.
 
 use std::sync::Arc;
 
@@ -63,7 +64,7 @@ pub(in crate::client) async fn get(
         };
         let source: Arc<Source> = Source::new(&feed, inlet, Track::default());
         feed.change(|life| life.window.hold(source.key));
-        close_when_settled(shared, share, source.clone());
+        hold_until_settled(shared, share, source.clone());
         let received = Received::new(shared.clone(), source, got.delivery, IsStream::No);
         Delivery::new(received)
     }))
@@ -82,14 +83,11 @@ fn keep_open(shared: &ConsumeState, share: Share, channel: Channel) {
     });
 }
 
-fn close_when_settled(shared: &ConsumeState, share: Share, source: Arc<Source>) {
+fn hold_until_settled(shared: &ConsumeState, share: Share, source: Arc<Source>) {
     let open = shared.open_consumers.subscribe();
     shared.connections.runtime.spawn(async move {
         source.drained().await;
-        if Arc::into_inner(share).is_some() {
-            // If the close fails, the channel ends with its connection.
-            drop(source.channel.close().await);
-        }
+        drop(share);
         drop(open);
     });
 }

@@ -74,8 +74,7 @@ impl ConsumeState {
             let local = QueueDeclare::new(queue).method()?.queue.clone();
             let reading = &(MethodId::QUEUE_DECLARE, local);
             let ask = |pool: Arc<Pool>| async move {
-                let passive = QueueDeclare::new(self.topology.name(&reading.1)?).passive();
-                pool.channel().await?.queue_declare(passive).await
+                pool.inspect(&self.topology.name(&reading.1)?).await
             };
             self.read_queue(reading, ask).await
         })

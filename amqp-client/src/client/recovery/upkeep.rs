@@ -116,6 +116,7 @@ pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires:
         () = watch => {}
         never = renew => match never {},
         never = watch_disk(pool, note_blocked) => match never {},
+        never = pool.close_lingering() => match never {},
         () = ask => {}
         () = leave => {}
         () = tidy => {}

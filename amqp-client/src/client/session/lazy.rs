@@ -127,6 +127,10 @@ impl<T> Default for Slot<T> {
 }
 
 impl<T: Send + Sync + 'static> Slot<T> {
+    pub(super) fn opened(&self) -> Option<Opened<T>> {
+        self.0.lock().as_ref()?.opened()
+    }
+
     pub(in crate::client) async fn get<F>(
         &self,
         runtime: &runtime::Handle,

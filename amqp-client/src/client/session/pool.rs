@@ -4,6 +4,7 @@
 
 mod budget;
 mod gets;
+mod idle;
 mod lease;
 mod openings;
 mod publishing;
@@ -23,7 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 pub(in crate::client) use self::budget::{COUNT_LAG, ChannelBudget, Lack, Probing};
 use self::gets::GetChannels;
 pub(in crate::client) use self::gets::{GetCall, GetChannel};
-use self::lease::IdleChannels;
+use self::idle::{Idle, IdleChannels};
 pub(in crate::client) use self::lease::{Lease, StreamId};
 use self::openings::Openings;
 use self::publishing::Registry;
@@ -31,7 +32,8 @@ pub(in crate::client) use self::publishing::{FAULT_REPORT_TIME, PublishChannel};
 use self::shared::SharedChannels;
 use super::lazy::Opening;
 use super::low_disk::LowDisk;
-use crate::api::{Channel, Connection};
+use crate::api::{Channel, Connection, OpeningChannel};
+use crate::declare::{QueueDeclare, QueueInfo};
 use crate::error::{Error, UsageError};
 use crate::mutex::Mutex;
 
@@ -150,8 +152,27 @@ impl Pool {
 
     /// Opens a channel for a consumer or for the topology.
     pub(in crate::client) async fn channel(&self) -> Result<Channel, Error> {
-        let start = || self.start_channel();
-        self.in_turn(Purpose::Other, start).await?.await
+        self.opening_channel().await?.opened().await
+    }
+
+    /// Like [`channel`](Self::channel), but does not wait for open-ok.
+    pub(in crate::client) async fn opening_channel(&self) -> Result<OpeningChannel, Error> {
+        self.in_turn(Purpose::Other, || self.start_channel()).await
+    }
+
+    /// Declares a queue passively.
+    pub(in crate::client) async fn inspect(
+        &self,
+        queue: &ShortStr<'_>,
+    ) -> Result<QueueInfo, Error> {
+        let mut opening = self.opening_channel().await?;
+        let early = opening.use_early().await?;
+        let ask = early.queue_declare(QueueDeclare::new(queue).passive());
+        let (opened, found) = tokio::join!(opening.opened(), ask);
+        let channel = opened?;
+        let found = found?;
+        self.give_back(channel);
+        Ok(found)
     }
 
     /// Makes a round trip, and never waits for a free channel. Does nothing if no channel is open
@@ -162,7 +183,7 @@ impl Pool {
             self.budget.release_closed().await;
             if let Ok(opening) = self.start_channel() {
                 // Under such a limit, the caller's next channel must not meet this one.
-                drop(opening.await?.close().await);
+                drop(opening.opened().await?.close().await);
                 sleep(COUNT_LAG).await;
                 return Ok(());
             }
@@ -253,10 +274,11 @@ impl Pool {
         has_retired
     }
 
-    /// Sends channel.open if the budget allows it, and returns the future of the channel.
-    fn start_channel(
-        &self,
-    ) -> Result<impl Future<Output = Result<Channel, Error>> + use<>, UsageError> {
+    /// Takes an idle channel without a mode, or sends channel.open if the budget allows it.
+    fn start_channel(&self) -> Result<OpeningChannel, UsageError> {
+        if let Some(Idle::Plain(channel)) = self.idle.take(|idle| matches!(idle, Idle::Plain(_))) {
+            return Ok(OpeningChannel::of_open(channel));
+        }
         // The count comes first, because it leaves out a connection that has just ended.
         let held = self.budget.open_channels();
         if self.connection.is_open() && !self.budget.take(held) {

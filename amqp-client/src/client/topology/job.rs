@@ -1,5 +1,6 @@
 //! Declares or deletes items on one channel.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use super::key::Key;
 use super::order::Id;
 use crate::api::Channel;
 use crate::client::session::links::Session;
+use crate::client::session::pool::Pool;
 use crate::declare::{ExchangeDelete, QueueDelete};
 use crate::error::{Error, Operation};
 
@@ -60,29 +62,14 @@ impl Action {
 }
 
 impl Job {
-    /// `channel` is one that an earlier job has left on the main connection. Returns the channel for the next job.
-    pub(super) async fn run(
-        &self,
-        session: &Session,
-        channel: Option<Channel>,
-    ) -> (JobEnding, Option<Channel>) {
+    pub(super) async fn run(&self, session: &Session) -> JobEnding {
         let main = &session.main;
         let run = async {
             let pool = match self.on_spare {
                 true => session.spare.get().await.ok_or(JobEnding::NoSpare)?,
                 false => main.clone(),
             };
-            let channel = match channel {
-                Some(channel) => channel,
-                None => pool.channel().await.map_err(JobEnding::NoChannel)?,
-            };
-            let operation = Operation::Reply(self.action.method(&self.last.key()));
-            let late = |_| Err(Error::timeout(operation, self.within));
-            let sent = timeout(self.within, self.send(&channel)).await;
-            Ok((
-                sent.unwrap_or_else(late).map_err(JobEnding::Failed)?,
-                channel,
-            ))
+            self.run_on(&pool).await
         };
         let result = tokio::select! {
             biased;
@@ -90,10 +77,35 @@ impl Job {
             _ = main.connection.closed() => Err(JobEnding::Interrupted),
         };
         match result {
-            Ok((name, channel)) => (JobEnding::Done(name), (!self.on_spare).then_some(channel)),
-            Err(_) if !main.connection.is_open() => (JobEnding::Interrupted, None),
-            Err(ending) => (ending, None),
+            Ok(name) => JobEnding::Done(name),
+            Err(_) if !main.connection.is_open() => JobEnding::Interrupted,
+            Err(ending) => ending,
         }
+    }
+
+    async fn run_on(&self, pool: &Pool) -> Result<Option<ShortStr<'static>>, JobEnding> {
+        let mut opening = pool.opening_channel().await.map_err(JobEnding::NoChannel)?;
+        let channel = match self.action {
+            Action::Declare => opening.use_early().await,
+            // A deletion must not wait on a silent link, and take effect long after its timeout.
+            Action::Delete => opening.use_when_open().await,
+        };
+        let channel = channel.map_err(JobEnding::NoChannel)?;
+
+        // The time for the answer begins with open-ok.
+        let mut send = pin!(self.send(&channel));
+        let mut opened = pin!(opening.opened());
+        let (opened, sent) = tokio::select! {
+            biased;
+            opened = &mut opened => (opened.map_err(JobEnding::NoChannel)?, timeout(self.within, send).await),
+            sent = &mut send => (opened.await.map_err(JobEnding::NoChannel)?, Ok(sent)),
+        };
+
+        let operation = Operation::Reply(self.action.method(&self.last.key()));
+        let late = |_| Err(Error::timeout(operation, self.within));
+        let name = sent.unwrap_or_else(late).map_err(JobEnding::Failed)?;
+        pool.give_back(opened);
+        Ok(name)
     }
 
     async fn send(&self, channel: &Channel) -> Result<Option<ShortStr<'static>>, Error> {

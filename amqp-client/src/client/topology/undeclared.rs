@@ -56,6 +56,11 @@ pub(super) fn unnamed_queue_error() -> Error {
     Error::other("the server-named queue is not declared")
 }
 
+/// The broker would take the queue that the channel has last declared, for another call.
+pub(super) fn empty_name_error() -> Error {
+    Error::other("the name of the queue is empty")
+}
+
 /// An error has only one source, so its text has to contain all causes.
 fn list(parts: &[NotDeclared], describe: fn(&NotDeclared) -> String) -> String {
     // Each part to name, with the number of further bindings that have its cause.

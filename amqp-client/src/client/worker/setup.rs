@@ -54,7 +54,7 @@ impl Setup {
     }
 
     /// A program may use the queues after the worker has stopped. So this waits for the retry
-    /// queues until the deadline of a call, and briefly for the parked queue, which comes last.
+    /// queues until the deadline of a call, and briefly for the parked queue.
     pub(super) fn finish(self) -> Boxed<'static, Result<(), Error>> {
         Box::pin(async move {
             let (mut declaring, failures, began) = match self {

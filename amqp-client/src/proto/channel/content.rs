@@ -264,6 +264,9 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
         let rpc = self.take_answered_rpc(MethodId::BASIC_GET_OK)?;
+        if self.rpcs.renew_deadlines() {
+            self.ask_for_deadlines(shared);
+        }
         match rpc.request {
             Some(request) if delivery.is_too_large() => {
                 let error = RequestError::MessageTooLarge(Box::new(delivery.to_too_large()));

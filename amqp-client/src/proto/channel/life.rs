@@ -17,6 +17,7 @@
 //!   Free <----------------- Reserved <---------- CrossedInDoubt <-----+
 //! ```
 //!
+//! `OpeningInUse` is an `Opening` that already takes calls.
 //! Before `Closing`, a close from the server is answered, and the number is `Free`.
 //!
 //! | state | a frame that is not in the diagram |
@@ -32,6 +33,8 @@ use amqp_codec::{Direction, MethodId};
 pub(in crate::proto) enum Life {
     /// channel.open was sent.
     Opening,
+    /// The program does not wait for open-ok.
+    OpeningInUse,
     /// The program has closed the channel before open-ok.
     OpeningToClose,
     Open,
@@ -64,6 +67,7 @@ pub(in crate::proto) enum Past {
 /// What moves a number from one state to the next.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Trigger {
+    UseEarly,
     OpenOk,
     GracefulClose,
     Close,
@@ -96,11 +100,12 @@ impl Life {
         use Life::*;
         use Trigger::*;
         match (self, trigger) {
-            (Opening, OpenOk) => (Open, Sends::Nothing),
-            (Opening, GracefulClose) => (OpeningToClose, Sends::Nothing),
+            (Opening, UseEarly) => (OpeningInUse, Sends::Nothing),
+            (Opening | OpeningInUse, OpenOk) => (Open, Sends::Nothing),
+            (Opening | OpeningInUse, GracefulClose) => (OpeningToClose, Sends::Nothing),
             (OpeningToClose, OpenOk) | (Open, GracefulClose) => (Draining, Sends::Nothing),
             (Open | Draining, CloseDuringCommit) => (AwaitingCommit, Sends::Nothing),
-            (Opening | OpeningToClose | Open | Draining, Close)
+            (Opening | OpeningInUse | OpeningToClose | Open | Draining, Close)
             | (Draining, Timeout)
             | (AwaitingCommit, CommitOk | Timeout) => (Closing, Sends::Close),
 
@@ -108,14 +113,14 @@ impl Life {
             (Closing, ServerClose(Answer::AfterCloseOk)) => (Crossed, Sends::Nothing),
             (Closing, ServerClose(Answer::IfRepeated)) => (CrossedInDoubt, Sends::Nothing),
             (CrossedInDoubt, CloseOk) => (Reserved, Sends::Nothing),
-            (Opening | OpeningToClose | Open | Draining, ServerClose(_))
+            (Opening | OpeningInUse | OpeningToClose | Open | Draining, ServerClose(_))
             | (AwaitingCommit | Reserved, ServerClose(_))
             | (Closing, ServerClose(Answer::AtOnce))
             | (Crossed, CloseOk | Timeout) => (Free, Sends::CloseOk),
 
             // RabbitMQ may repeat its close, but takes a second close-ok for an error.
             (Crossed | CrossedInDoubt | Free, ServerClose(_))
-            | (_, OpenOk | GracefulClose | Close | CloseDuringCommit)
+            | (_, UseEarly | OpenOk | GracefulClose | Close | CloseDuringCommit)
             | (_, CommitOk | CloseOk | Timeout) => (self, Sends::Nothing),
         }
     }
@@ -127,7 +132,10 @@ impl Life {
     }
 
     pub(super) fn is_opening(self) -> bool {
-        matches!(self, Life::Opening | Life::OpeningToClose)
+        matches!(
+            self,
+            Life::Opening | Life::OpeningInUse | Life::OpeningToClose
+        )
     }
 
     /// Whether the channel has ended for the program.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::{Transactions, warn_if_no_rollback};
-use crate::api::{Channel, Committed, TxChannel};
+use crate::api::{Committed, TxChannel};
 use crate::client::publish::commit::Uncommitted;
 use crate::client::publish::confirmed;
 use crate::client::publish::failure::{FailureReason, NotSentReason};
@@ -57,10 +57,7 @@ impl Open {
         let open = |pool: Arc<Pool>| async move {
             let channel = match client.topology.may_reach_quorum(first) {
                 true => None,
-                false => {
-                    let channel = pool.publishing_channel().await?;
-                    Some(channel.select(Channel::tx_select).await?)
-                }
+                false => Some(pool.tx_channel().await?),
             };
             let broker = pool.connection.broker();
             Ok::<_, Error>(Open {
@@ -75,6 +72,15 @@ impl Open {
         };
         let opened = client.connections.on_connection(route, open).await;
         opened.map_err(|error| client.why_no_channel(error))
+    }
+
+    /// Leaves the channel to the next transaction, unless closing it has to discard messages.
+    pub(super) fn give_back(mut self) {
+        if let Some(channel) = self.channel.take()
+            && self.is_empty()
+        {
+            self.pool.give_back_tx(channel);
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {

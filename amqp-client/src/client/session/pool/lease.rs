@@ -1,22 +1,18 @@
-//! Channels in confirm mode that the pool lends out. One that comes back is *idle*: it stays open,
-//! and serves the next caller without a round trip.
+//! Channels in confirm mode that the pool lends out. One that comes back is [idle](super::idle).
 
-use std::collections::VecDeque;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use tokio::time::Instant;
-
+use super::idle::Idle;
 use super::openings::Claim;
 use super::timeouts::Substitute;
 use super::{Pool, PublishChannel, Purpose, SOFT_CHANNEL_LIMIT};
-use crate::api::{Channel, ConfirmChannel};
+use crate::api::ConfirmChannel;
 use crate::client::session::lazy::{Opening, runtime_ended};
 use crate::config::ConfirmOptions;
 use crate::error::{Error, UsageError};
-use crate::mutex::Mutex;
 
 /// About the time in which a quorum queue elects a leader. A full queue nacks too, and must not
 /// cost a channel for each message.
@@ -40,16 +36,6 @@ pub(in crate::client) struct Lease {
     pool: Weak<Pool>,
     is_discarded: AtomicBool,
     pub(super) substitute: OnceLock<Substitute>,
-}
-
-/// The oldest comes first. Dropping a channel wakes tasks, so that happens outside of the lock.
-#[derive(Default)]
-pub(super) struct IdleChannels(Mutex<VecDeque<Idle>>);
-
-struct Idle {
-    channel: PublishChannel<ConfirmChannel>,
-    usage: Usage,
-    since: Instant,
 }
 
 enum Found {
@@ -92,21 +78,15 @@ impl Pool {
         let (handover, claim) = self.openings.add(usage.clone());
         let pool = Arc::downgrade(self);
         let usage = usage.clone();
+        let broker = self.connection.broker();
         let open = async move {
-            let select = |channel: Channel| channel.confirm_select_with(usage.options.clone());
-            let channel = opening.await?.select(select).await?;
+            let options = usage.options.clone();
+            let channel = opening.await?.with_confirms(options, broker).await?;
             Ok(Lease::new(channel, usage, pool))
         };
         self.runtime
             .spawn(async move { handover.finish(open.await) });
         Ok(claim)
-    }
-
-    /// Whether the connection has a channel that is not idle.
-    pub(in crate::client) fn is_in_use(&self) -> bool {
-        let all = self.idle.0.lock();
-        let is_open = |idle: &&Idle| idle.channel.close_reason().is_none();
-        self.connection.open_channels() > all.iter().filter(is_open).count()
     }
 
     /// Whether [`lease`](Self::lease) would now look for an unused shared channel.
@@ -115,50 +95,31 @@ impl Pool {
         options: &ConfirmOptions,
         stream: Option<StreamId>,
     ) -> bool {
-        let fits = |idle: &Idle| idle.usage.stream == stream && idle.usage.options == *options;
+        let fits = |idle: &Idle| matches!(idle, Idle::Confirms(usage, _) if usage.stream == stream && usage.options == *options);
         self.publishing_channels() >= SOFT_CHANNEL_LIMIT
             && !self.waiters().has_any()
-            && !self.idle.0.lock().iter().any(fits)
+            && !self.idle.has(fits)
     }
 
     fn reuse(&self, usage: &Usage) -> Option<PublishChannel<ConfirmChannel>> {
-        let idle: Option<PublishChannel<ConfirmChannel>> = self.idle.take(usage);
+        let idle = self.take_idle(usage);
         if idle.is_some() || self.publishing_channels() < SOFT_CHANNEL_LIMIT {
             return idle;
         }
         drop(self.shared.retire(Opening::is_unused));
-        self.idle.take(usage).or_else(|| {
+        self.take_idle(usage).or_else(|| {
             // The new channel replaces one with another usage, so that those cannot pile up.
             self.idle.close_oldest(Duration::ZERO);
             None
         })
     }
-}
 
-impl IdleChannels {
-    /// Closes the oldest channel if it has been idle for this long. Returns whether it did.
-    pub(super) fn close_oldest(&self, idle_for: Duration) -> bool {
-        let oldest: Option<Idle> = {
-            let mut all = self.0.lock();
-            match all.front() {
-                Some(idle) if idle.since.elapsed() >= idle_for => all.pop_front(),
-                Some(_) | None => None,
-            }
+    fn take_idle(&self, usage: &Usage) -> Option<PublishChannel<ConfirmChannel>> {
+        let fits = |idle: &Idle| matches!(idle, Idle::Confirms(own, _) if own == usage);
+        let Idle::Confirms(_, channel) = self.idle.take(fits)? else {
+            return None;
         };
-        oldest.is_some()
-    }
-
-    /// Takes the newest channel with this usage, so that the surplus ones grow old.
-    fn take(&self, usage: &Usage) -> Option<PublishChannel<ConfirmChannel>> {
-        loop {
-            let Idle { channel, .. } = {
-                let all: &mut VecDeque<Idle> = &mut self.0.lock();
-                all.remove(all.iter().rposition(|idle| idle.usage == *usage)?)?
-            };
-            if channel.close_reason().is_none() {
-                return Some(channel);
-            }
-        }
+        Some(channel)
     }
 }
 
@@ -226,18 +187,10 @@ impl Deref for Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        // While a consumer waits for a free channel, this one closes instead.
         if let Some(pool) = self.pool()
             && self.is_at_rest()
-            && !pool.waiters().has_other()
         {
-            let idle = Idle {
-                channel: self.channel.clone(),
-                usage: self.usage.clone(),
-                since: Instant::now(),
-            };
-            pool.idle.0.lock().push_back(idle);
-            pool.waiters().freed.notify_waiters();
+            pool.keep(Idle::Confirms(self.usage.clone(), self.channel.clone()));
         }
     }
 }

@@ -9,14 +9,16 @@ use std::time::Duration;
 use amqp_codec::{MethodId, ShortStr};
 use tokio::time::Instant;
 
+use super::idle::{Idle, LINGER};
 use super::{Pool, Purpose};
-use crate::api::{Channel, ConfirmChannel};
+use crate::api::{Channel, ConfirmChannel, TxChannel};
 use crate::client::broker_errors::{ErrorClass, is_low_on_disk};
 use crate::client::session::low_disk::{LowDisk, Refusal};
+use crate::config::ConfirmOptions;
 use crate::counts::Counts;
 use crate::error::{Closed, Error, Initiator, Operation, UsageError, short_text};
 use crate::mutex::Mutex;
-use crate::proto::ChannelId;
+use crate::proto::{Behaviour, ChannelId};
 
 /// The number of exchanges that a channel remembers.
 const MAX_EXCHANGES: usize = 256;
@@ -30,8 +32,9 @@ pub(in crate::client) const FAULT_REPORT_TIME: Duration = Duration::from_secs(10
 #[derive(Clone)]
 pub(in crate::client) struct PublishChannel<C> {
     channel: C,
+    /// When the channel was ready for its first message.
     opened_at: Instant,
-    /// The quicker of the answers to channel.open and to the selection of the mode.
+    /// How long the broker has taken to answer channel.open. Zero for a channel that was idle.
     round_trip: Duration,
     /// The pool counts its channels for publishing by these references.
     registry: Arc<Registry>,
@@ -70,11 +73,10 @@ impl<C> PublishChannel<C> {
     where
         F: Future<Output = Result<D, Error>>,
     {
-        let asked_at: Instant = Instant::now();
         Ok(PublishChannel {
             channel: select(self.channel).await?,
-            opened_at: self.opened_at,
-            round_trip: self.round_trip.min(asked_at.elapsed()),
+            opened_at: Instant::now(),
+            round_trip: self.round_trip,
             registry: self.registry,
             exchanges: self.exchanges,
             low_disk: self.low_disk,
@@ -100,6 +102,18 @@ impl<C> PublishChannel<C> {
 }
 
 impl PublishChannel<Channel> {
+    pub(super) async fn with_confirms(
+        self,
+        options: ConfirmOptions,
+        broker: Behaviour,
+    ) -> Result<PublishChannel<ConfirmChannel>, Error> {
+        let select = async |channel: Channel| match broker.reads_ahead {
+            true => channel.confirm_select_ahead(options),
+            false => channel.confirm_select_with(options).await,
+        };
+        self.select(select).await
+    }
+
     /// Returns a second handle, for a consumer on the same channel.
     pub(in crate::client) fn share_with_consumer(&self) -> Channel {
         let number: u16 = self.id().number;
@@ -111,10 +125,9 @@ impl PublishChannel<Channel> {
 }
 
 impl PublishChannel<ConfirmChannel> {
-    /// The time since its first confirm could have arrived. That takes two round trips: one to
-    /// select the mode, and one for the message.
+    /// The time since its first confirm could have arrived.
     pub(in crate::client) fn time_to_confirm(&self) -> Duration {
-        self.age().saturating_sub(self.round_trip.saturating_mul(2))
+        self.age().saturating_sub(self.round_trip)
     }
 
     /// Whether a publish has timed out, and its confirm has not come since.
@@ -149,6 +162,25 @@ impl Pool {
         let opened: Result<PublishChannel<Channel>, Error> = opened.await;
         self.note_opening(opened.as_ref().err());
         opened
+    }
+
+    /// Returns a channel in transaction mode, with nothing to commit.
+    pub(in crate::client) async fn tx_channel(&self) -> Result<PublishChannel<TxChannel>, Error> {
+        if let Some(Idle::Tx(channel)) = self.idle.take(|idle| matches!(idle, Idle::Tx(_))) {
+            return Ok(channel);
+        }
+        let channel = self.publishing_channel().await?;
+        channel.select(Channel::tx_select).await
+    }
+
+    /// Takes back a channel with nothing to commit.
+    ///
+    /// A quorum queue that was once full drops the commits of the channels that it knew then, and
+    /// nothing shows that. So a channel is only passed on while it is young.
+    pub(in crate::client) fn give_back_tx(&self, channel: PublishChannel<TxChannel>) {
+        if channel.age() < LINGER && !self.connection.broker().misnumbers_stream_messages {
+            self.keep(Idle::Tx(channel));
+        }
     }
 
     /// Returns the exchanges that a channel has published to, or `None` if they are not all known.
@@ -211,7 +243,7 @@ impl Pool {
         let (registry, low_disk) = (self.publishing.clone(), self.low_disk.clone());
         let asked_at: Instant = Instant::now();
         Ok(async move {
-            let channel: Channel = opening.await?.without_returns();
+            let channel: Channel = opening.opened().await?.without_returns();
             let exchanges: Arc<Exchanges> = Arc::default();
             let record = Record {
                 id: channel.id(),

@@ -11,7 +11,7 @@ use crate::client::topology::job::Job;
 use crate::client::topology::key::Key;
 use crate::client::topology::order::Id;
 use crate::client::topology::record::FailedMessages;
-use crate::client::topology::undeclared::unnamed_queue_error;
+use crate::client::topology::undeclared::{empty_name_error, unnamed_queue_error};
 use crate::declare::QueueDeclare;
 
 /// The number of steps in one job. A queue has a job of its own, because its process may keep the channel waiting.
@@ -46,10 +46,12 @@ impl Plan {
             };
             self.link.trials.remove(&id);
             self.link.ready.remove(&id);
-            if let Some(item) = self.begin(id, now) {
-                ids.push(id);
-                items.extend(self.probe(id));
-                items.push(item);
+            for id in self.chain(id).unwrap_or(id..id + 1) {
+                if let Some(item) = self.begin(id, now) {
+                    ids.push(id);
+                    items.extend(self.probe(id));
+                    items.push(item);
+                }
             }
         }
         self.job(ids, items, now)
@@ -97,6 +99,7 @@ impl Plan {
             step.action == Action::Declare
                 && !(step.runs_alone || step.is_trial)
                 && !matches!(step.key, Key::Queue(_))
+                && self.chain(id).is_none()
         })
     }
 
@@ -127,6 +130,10 @@ impl Plan {
             named.and_then(|it| it.name.clone()),
         ) {
             _ if step.uses_fallback => step.item.fallback().map_or(step.item.clone(), Arc::new),
+            _ if !is_server_named && step.binds_empty_name() => {
+                self.give_up(id, empty_name_error(), now);
+                return None;
+            }
             _ if !is_server_named => step.item.clone(),
             // The queue may still hold messages. Its name is reserved, so only a passive declaration is allowed.
             (Action::Declare, Item::Queue { local, .. }, Some(name))

@@ -1,0 +1,56 @@
+//! A channel between channel.open and its reply.
+
+use amqp_codec::MethodId;
+
+use super::Channel;
+use crate::driver::Call;
+use crate::error::Error;
+
+/// Dropping this before open-ok closes the channel.
+pub(crate) struct OpeningChannel {
+    /// `None` once the channel is open.
+    call: Option<Call>,
+    channel: Channel,
+}
+
+impl OpeningChannel {
+    pub(super) fn new(channel: Channel, call: Call) -> Self {
+        let call = Some(call);
+        OpeningChannel { call, channel }
+    }
+
+    /// Stands for a channel that is open already.
+    #[cfg(feature = "client")]
+    pub(crate) fn of_open(channel: Channel) -> Self {
+        let call = None;
+        OpeningChannel { call, channel }
+    }
+
+    /// Returns a handle whose first request need not wait for open-ok, if the broker allows that.
+    /// The broker may then handle the request long after a timeout, so it must be harmless.
+    #[cfg(feature = "client")]
+    pub(crate) async fn use_early(&mut self) -> Result<Channel, Error> {
+        match self.channel.core.with(|view| Ok(view.use_early())) {
+            Ok(true) => Ok(self.channel.share()),
+            Ok(false) | Err(_) => self.use_when_open().await,
+        }
+    }
+
+    #[cfg(feature = "client")]
+    pub(crate) async fn use_when_open(&mut self) -> Result<Channel, Error> {
+        self.wait().await?;
+        Ok(self.channel.share())
+    }
+
+    pub(crate) async fn opened(mut self) -> Result<Channel, Error> {
+        self.wait().await?;
+        Ok(self.channel)
+    }
+
+    async fn wait(&mut self) -> Result<(), Error> {
+        if let Some(call) = self.call.take() {
+            call.answer(MethodId::CHANNEL_OPEN).await?;
+        }
+        Ok(())
+    }
+}
