@@ -210,7 +210,6 @@ impl Channel {
 
     /// Like [`confirm_select_with`](Self::confirm_select_with) on a channel without a mode, but
     /// does not wait for the reply.
-    #[cfg(feature = "client")]
     pub(crate) fn confirm_select_ahead(
         self,
         options: ConfirmOptions,

@@ -20,7 +20,6 @@ impl OpeningChannel {
     }
 
     /// Stands for a channel that is open already.
-    #[cfg(feature = "client")]
     pub(crate) fn of_open(channel: Channel) -> Self {
         let call = None;
         OpeningChannel { call, channel }
@@ -28,7 +27,6 @@ impl OpeningChannel {
 
     /// Returns a handle whose first request need not wait for open-ok, if the broker allows that.
     /// The broker may then handle the request long after a timeout, so it must be harmless.
-    #[cfg(feature = "client")]
     pub(crate) async fn use_early(&mut self) -> Result<Channel, Error> {
         match self.channel.core.with(|view| Ok(view.use_early())) {
             Ok(true) => Ok(self.channel.share()),
@@ -36,7 +34,6 @@ impl OpeningChannel {
         }
     }
 
-    #[cfg(feature = "client")]
     pub(crate) async fn use_when_open(&mut self) -> Result<Channel, Error> {
         self.wait().await?;
         Ok(self.channel.share())

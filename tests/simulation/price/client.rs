@@ -21,6 +21,14 @@ pub(super) async fn hello_world(stage: Stage) -> Result {
     stage.expect("jobs", 0)
 }
 
+pub(super) async fn declare_and_publish_one(stage: Stage) -> Result {
+    let client = stage.client().await?;
+    client.declare(only(durable("jobs"))).await?;
+    client.publisher().publish("", "jobs", tea()).await?;
+    client.close().await?;
+    stage.expect("jobs", 1)
+}
+
 pub(super) async fn two_readers_share_20_jobs(stage: Stage) -> Result {
     stage.fill("jobs", 20);
     let client = stage.client().await?;
@@ -197,6 +205,25 @@ pub(super) async fn get_100_and_then_ack(stage: Stage) -> Result {
     stage.expect("jobs", 0)
 }
 
+pub(super) async fn poll_an_empty_queue_20_times(stage: Stage) -> Result {
+    stage.fill("jobs", 0);
+    let client = stage.client().await?;
+    for _ in 0..20 {
+        assert!(client.get("jobs").await?.is_none());
+    }
+    Ok(client.close().await?)
+}
+
+pub(super) async fn replay_351_parked_messages(stage: Stage) -> Result {
+    stage.fill("jobs", 0);
+    stage.fill("jobs.parked", 351);
+    let client = stage.client().await?;
+    client.replay_parked("jobs").await?;
+    client.close().await?;
+    stage.expect("jobs.parked", 0)?;
+    stage.expect("jobs", 351)
+}
+
 pub(super) async fn fifty_tasks_publish_10_each(stage: Stage) -> Result {
     stage.fill("jobs", 0);
     let client = stage.client().await?;
@@ -271,6 +298,18 @@ pub(super) async fn commit_20_publishes(stage: Stage) -> Result {
     let client = stage.client().await?;
     let mut transaction = client.transaction();
     for _ in 0..20 {
+        transaction.publish("", "jobs", tea()).await?;
+        assert!(transaction.commit().await?.returned.is_empty());
+    }
+    client.close().await?;
+    stage.expect("jobs", 20)
+}
+
+pub(super) async fn begin_20_transactions(stage: Stage) -> Result {
+    stage.fill("jobs", 0);
+    let client = stage.client().await?;
+    for _ in 0..20 {
+        let mut transaction = client.transaction();
         transaction.publish("", "jobs", tea()).await?;
         assert!(transaction.commit().await?.returned.is_empty());
     }

@@ -10,6 +10,9 @@ use super::row::Row;
 use super::{client, connection};
 
 // Round trips. A channel waits for each reply before its next request, but channels work at once.
+// `Client` waits neither for open-ok before a declaration, nor for confirm.select-ok, and the channel
+// of a declaration serves the next caller.
+const CONNECT: u128 = 3;
 const OPEN: u128 = 1;
 const SELECT: u128 = 1;
 const DECLARE: u128 = 1;
@@ -29,7 +32,9 @@ const CLOSE: u128 = 1;
 /// A passive declaration, without which a full queue would silently drop a commit's messages.
 const ASK_LENGTH: u128 = 1;
 const SUBSCRIBE: u128 = OPEN + CONSUME;
-const START_WORKER: u128 = 5 * (OPEN + DECLARE) + 2 * BIND + SUBSCRIBE;
+/// One round trip finds the queue, and one declares all those for its failed messages.
+const START_WORKER: u128 = 2 * DECLARE + CONSUME;
+/// With settlements behind the cancel, which only close-ok proves.
 const UNSUBSCRIBE: u128 = CANCEL + CLOSE;
 /// One commit requeues the unread deliveries, and one those that are dropped or arrive late.
 const UNSUBSCRIBE_TX: u128 = UNSUBSCRIBE + 2 * COMMIT;
@@ -71,12 +76,17 @@ pub(super) fn rows() -> Vec<Row> {
             .sends("channel.open, 100 basic.get, 100 basic.ack")
             .peak_channels(1),
         row!(client::hello_world)
-            .round_trips(OPEN + DECLARE + OPEN + SELECT + CONFIRM + SUBSCRIBE + UNSUBSCRIBE)
-            .sends(QUEUE)
+            .round_trips(DECLARE + CONFIRM + SUBSCRIBE + CANCEL)
+            .sends("queue.declare")
             .sends(PUBLISHER)
             .sends(CONSUMER)
             .sends("basic.publish, basic.ack")
             .peak_channels(2),
+        row!(client::declare_and_publish_one)
+            .round_trips(DECLARE + CONFIRM)
+            .sends(PUBLISHER)
+            .sends("queue.declare, basic.publish")
+            .peak_channels(1),
         row!(client::two_readers_share_20_jobs)
             .round_trips(SUBSCRIBE + 9 * DELIVER + UNSUBSCRIBE)
             .sends(CONSUMER)
@@ -84,15 +94,14 @@ pub(super) fn rows() -> Vec<Row> {
             .sends("20 basic.ack")
             .peak_channels(2),
         row!(client::subscribe_to_a_topic)
-            .round_trips(OPEN + DECLARE + BIND + OPEN + CONSUME)
-            .round_trips(OPEN + SELECT + CONFIRM + UNSUBSCRIBE)
-            .sends("2 channel.open, exchange.declare, queue.declare, queue.bind")
+            .round_trips(DECLARE + BIND + CONSUME + CONFIRM + CANCEL)
+            .sends("exchange.declare, queue.declare, queue.bind")
             .sends(PUBLISHER)
             .sends("channel.open, basic.consume, basic.cancel, basic.publish")
             .peak_channels(2),
         // The first request is sent while the server starts.
         row!(client::serve_20_requests)
-            .round_trips(OPEN + DECLARE + SUBSCRIBE + OPEN + SELECT + 39 * DELIVER + UNSUBSCRIBE)
+            .round_trips(DECLARE + SUBSCRIBE + OPEN + 39 * DELIVER + UNSUBSCRIBE)
             .sends(QUEUE)
             .sends(CONSUMER)
             .sends(PUBLISHER)
@@ -100,12 +109,12 @@ pub(super) fn rows() -> Vec<Row> {
             .sends("basic.consume, 40 basic.publish, 20 basic.ack")
             .peak_channels(3),
         row!(client::ten_batches_of_100)
-            .round_trips(OPEN + SELECT + 10 * CONFIRM)
+            .round_trips(OPEN + 10 * CONFIRM)
             .sends(PUBLISHER)
             .sends("1000 basic.publish")
             .peak_channels(1),
         row!(client::ten_ordered_pages_of_100)
-            .round_trips(OPEN + SELECT + 10 * CONFIRM)
+            .round_trips(OPEN + 10 * CONFIRM)
             .sends(PUBLISHER)
             .sends("1000 basic.publish")
             .peak_channels(1),
@@ -113,24 +122,23 @@ pub(super) fn rows() -> Vec<Row> {
             .round_trips(OPEN)
             .sends("channel.open, 100 basic.publish")
             .peak_channels(1),
-        // A worker looks for its queue, and declares the way back, the retry queue, its exchange,
-        // and the parked queue. Each step waits for the one before, so that a refusal leaves nothing
-        // behind that another worker would trust.
+        // One channel declares the way back, the retry queue and its exchange, and another one the
+        // parked queue.
         row!(client::a_worker_handles_100_jobs, &["jobs.parked"])
             .round_trips(START_WORKER + 4 * DELIVER + UNSUBSCRIBE)
             .sends(CONSUMER)
-            .sends("5 channel.open, 3 queue.declare, 2 exchange.declare, 2 queue.bind")
+            .sends("channel.open, 3 queue.declare, 2 exchange.declare, 2 queue.bind")
             .sends("100 basic.ack")
-            .peak_channels(1),
+            .peak_channels(2),
         // Only a refusal tells that a new parked queue is classic, and needs no delivery limit.
         row!(client::a_worker_handles_100_jobs, &[])
-            .round_trips(START_WORKER + OPEN + DECLARE + 4 * DELIVER + UNSUBSCRIBE)
+            .round_trips(START_WORKER + DECLARE + 4 * DELIVER + UNSUBSCRIBE)
             .sends(CONSUMER)
-            .sends("6 channel.open, 4 queue.declare, 2 exchange.declare, 2 queue.bind")
+            .sends("2 channel.open, 4 queue.declare, 2 exchange.declare, 2 queue.bind")
             .sends("channel.close-ok, 100 basic.ack")
-            .peak_channels(2),
+            .peak_channels(3),
         row!(client::read_300_from_a_stream)
-            .round_trips(OPEN + DECLARE + SUBSCRIBE + 2 * DELIVER + UNSUBSCRIBE)
+            .round_trips(DECLARE + CONSUME + 2 * DELIVER + CANCEL)
             .sends(QUEUE)
             .sends(CONSUMER)
             .sends("300 basic.ack")
@@ -163,13 +171,13 @@ pub(super) fn rows() -> Vec<Row> {
             .peak_channels(1)
             .waits_ms(200, HELD_BACK),
         row!(client::close_after_100_acks, jobs(Classic))
-            .round_trips(OPEN + DECLARE + SUBSCRIBE + UNSUBSCRIBE)
+            .round_trips(DECLARE + CONSUME + UNSUBSCRIBE)
             .sends(QUEUE)
             .sends(CONSUMER)
             .sends("100 basic.ack")
             .peak_channels(1),
         row!(client::close_after_100_acks, jobs(Quorum))
-            .round_trips(OPEN + DECLARE + SUBSCRIBE + UNSUBSCRIBE)
+            .round_trips(DECLARE + CONSUME + UNSUBSCRIBE)
             .sends(QUEUE)
             .sends(CONSUMER)
             .sends("100 basic.ack")
@@ -179,7 +187,7 @@ pub(super) fn rows() -> Vec<Row> {
             client::close_after_100_acks,
             jobs(Classic).single_active_consumer()
         )
-        .round_trips(OPEN + DECLARE + SUBSCRIBE + UNSUBSCRIBE)
+        .round_trips(DECLARE + CONSUME + UNSUBSCRIBE)
         .sends(QUEUE)
         .sends(CONSUMER)
         .sends("100 basic.ack")
@@ -192,10 +200,28 @@ pub(super) fn rows() -> Vec<Row> {
             .peak_channels(1)
             .waits_ms(200, UNKNOWN_TYPE),
         row!(client::get_100_and_then_ack)
-            .round_trips(OPEN + DECLARE + OPEN + 100 * GET + CLOSE)
+            .round_trips(DECLARE + 100 * GET)
             .sends(QUEUE)
             .sends("channel.open, 100 basic.get, 100 basic.ack")
             .peak_channels(1),
+        row!(client::poll_an_empty_queue_20_times)
+            .round_trips(OPEN + 20 * GET)
+            .sends("channel.open, 20 basic.get")
+            .peak_channels(1),
+        // A replay looks for its queue and asks for its type. On a second connection, it tries the
+        // right to publish, declares the way back, and tries that too. Its rounds grow from 1 to
+        // 32 messages, and the gets of a round travel with the copies of the one before.
+        row!(client::replay_351_parked_messages)
+            .round_trips(DECLARE + CONSUME + CONNECT + 2 * (OPEN + SELECT + ROLLBACK))
+            .round_trips(OPEN + DECLARE + BIND)
+            .round_trips(OPEN + GET + OPEN + 16 * CONFIRM + CLOSE)
+            .sends("connection.start-ok, connection.tune-ok, connection.open, connection.close")
+            .sends("5 channel.open, queue.declare, basic.qos, basic.consume, channel.close-ok")
+            .sends("2 tx.select, 2 basic.publish, 2 tx.rollback, exchange.declare, queue.bind")
+            .sends(PUBLISHER)
+            .sends("351 basic.get, 351 basic.publish, 351 basic.ack")
+            .peak_channels(4)
+            .waits_ms(200, HELD_BACK),
         // Short lives. A dropped channel closes while the next one opens.
         row!(connection::close_a_channel_for_each_of_20_requests)
             .round_trips(20 * (OPEN + CONSUME + GET + DELIVER + CANCEL + CLOSE))
@@ -215,16 +241,16 @@ pub(super) fn rows() -> Vec<Row> {
             .sends("20 basic.ack")
             .peak_channels(2),
         row!(client::tasks_get_10_each, 1)
-            .round_trips(OPEN + 10 * GET + CLOSE)
+            .round_trips(OPEN + 10 * GET)
             .sends("channel.open, 10 basic.get, 10 basic.ack")
             .peak_channels(1),
         // Many tasks at once. A channel takes eight gets at a time.
         row!(client::tasks_get_10_each, 50)
-            .round_trips(OPEN + 10 * GET + CLOSE)
+            .round_trips(OPEN + 10 * GET)
             .sends("7 channel.open, 500 basic.get, 500 basic.ack")
             .peak_channels(7),
         row!(client::fifty_tasks_publish_10_each)
-            .round_trips(OPEN + SELECT + 10 * CONFIRM)
+            .round_trips(OPEN + 10 * CONFIRM)
             .sends(PUBLISHER)
             .sends("500 basic.publish")
             .peak_channels(1),
@@ -233,26 +259,25 @@ pub(super) fn rows() -> Vec<Row> {
             .sends("50 channel.open, 50 confirm.select, 50 basic.publish")
             .peak_channels(50),
         row!(client::ordered_publishers_send_each_second)
-            .round_trips(OPEN + SELECT + 50 * CONFIRM)
+            .round_trips(OPEN + 50 * CONFIRM)
             .sends("64 channel.open, 64 confirm.select, 3200 basic.publish")
             .peak_channels(64)
             .waits_ms(50_000, "the program itself sleeps"),
         // Large topologies. The client declares 32 queues or 256 bindings at a time.
         row!(client::declare_and_consume_96_queues)
-            .round_trips(OPEN + 3 * DECLARE + BIND)
-            .round_trips(OPEN + SELECT + CONFIRM + SUBSCRIBE + UNSUBSCRIBE)
+            .round_trips(3 * DECLARE + BIND + CONFIRM + SUBSCRIBE + CANCEL)
             .sends("32 channel.open, 96 queue.declare, 96 queue.bind")
             .sends("96 channel.open, 96 basic.qos, 96 basic.consume, 96 basic.cancel")
             .sends(PUBLISHER)
             .sends("basic.publish, 96 basic.ack")
             .peak_channels(97),
         row!(client::miss_2000_bindings, shop())
-            .round_trips(OPEN + DECLARE + OPEN + 8 * BIND + OPEN + SELECT + 11 * CONFIRM)
+            .round_trips(DECLARE + 8 * BIND + 11 * CONFIRM)
             .sends("2 channel.open, exchange.declare, 2000 queue.bind, 31 basic.publish")
             .sends(PUBLISHER)
             .peak_channels(2),
         row!(client::miss_2000_bindings, shop().passive())
-            .round_trips(OPEN + DECLARE + OPEN + 8 * BIND + OPEN + SELECT + 11 * CONFIRM)
+            .round_trips(DECLARE + 8 * BIND + 11 * CONFIRM)
             .sends("2 channel.open, exchange.declare, 2000 queue.bind, 31 basic.publish")
             .sends(PUBLISHER)
             .peak_channels(2),
@@ -263,6 +288,10 @@ pub(super) fn rows() -> Vec<Row> {
             .sends("tx.select, 20 basic.publish, 20 basic.ack, 20 tx.commit")
             .peak_channels(1),
         row!(client::commit_20_publishes)
+            .round_trips(OPEN + SELECT + 20 * COMMIT)
+            .sends("channel.open, tx.select, 20 basic.publish, 20 tx.commit")
+            .peak_channels(1),
+        row!(client::begin_20_transactions)
             .round_trips(OPEN + SELECT + 20 * COMMIT)
             .sends("channel.open, tx.select, 20 basic.publish, 20 tx.commit")
             .peak_channels(1),

@@ -49,6 +49,7 @@ mod fault_table;
 mod flood;
 mod flush;
 mod frugality;
+mod idle_channels;
 mod isolation;
 mod large_transactions;
 mod live;

@@ -11,6 +11,7 @@ use super::description::Item;
 use super::key::Key;
 use super::order::Id;
 use crate::api::Channel;
+use crate::client::broker_errors::may_have_caused;
 use crate::client::session::links::Session;
 use crate::client::session::pool::Pool;
 use crate::declare::{ExchangeDelete, QueueDelete};
@@ -92,17 +93,22 @@ impl Job {
         };
         let channel = channel.map_err(JobEnding::NoChannel)?;
 
+        // The close of a connection can overtake open-ok.
+        let method = self.action.method(&self.last.key());
+        let not_opened = |error: Error| match error.closed() {
+            Some(closed) if may_have_caused(closed, method, None) => JobEnding::Failed(error),
+            Some(_) | None => JobEnding::NoChannel(error),
+        };
         // The time for the answer begins with open-ok.
         let mut send = pin!(self.send(&channel));
         let mut opened = pin!(opening.opened());
         let (opened, sent) = tokio::select! {
             biased;
-            opened = &mut opened => (opened.map_err(JobEnding::NoChannel)?, timeout(self.within, send).await),
-            sent = &mut send => (opened.await.map_err(JobEnding::NoChannel)?, Ok(sent)),
+            opened = &mut opened => (opened.map_err(not_opened)?, timeout(self.within, send).await),
+            sent = &mut send => (opened.await.map_err(not_opened)?, Ok(sent)),
         };
 
-        let operation = Operation::Reply(self.action.method(&self.last.key()));
-        let late = |_| Err(Error::timeout(operation, self.within));
+        let late = |_| Err(Error::timeout(Operation::Reply(method), self.within));
         let name = sent.unwrap_or_else(late).map_err(JobEnding::Failed)?;
         pool.give_back(opened);
         Ok(name)

@@ -422,3 +422,55 @@ fn secret_updates_are_sent_one_at_a_time() {
     ] if *answered == requests[1]));
     session.assert_ended();
 }
+
+#[test]
+fn only_rabbitmq_gets_a_request_before_open_ok() {
+    let rabbitmq = BrokerKind::RabbitMq { major: 4, minor: 3 };
+    for (broker, is_early) in [(rabbitmq, true), (BrokerKind::Other, false)] {
+        let mut session = Session::open_with(options().broker(broker), tune());
+        let request = session.conn.next_request();
+        let id = session.conn.open_channel(request).unwrap();
+        assert!(session.view(id).check_open().is_err());
+        assert_eq!(session.view(id).use_early(), is_early);
+        assert_eq!(session.view(id).check_open().is_ok(), is_early);
+        if !is_early {
+            continue;
+        }
+
+        session.call(id, declare("a"));
+        session.call(id, queue::Purge::default());
+        session.expect(&["1 channel.open", "1 queue.declare"], &[]);
+        session.feed(wire().method(1, channel::OpenOk::default()));
+        session.expect(&[], &["ok"]);
+        session.feed(wire().method(1, declare_ok("a")));
+        session.expect(&["1 queue.purge"], &["ok"]);
+    }
+}
+
+/// On a slow link, each large message takes most of the deadline.
+#[test]
+fn the_gets_of_one_caller_each_have_the_whole_deadline() {
+    use crate::proto::rpc::Gets;
+
+    for (gets, is_in_time) in [(Gets::OfOneCaller, true), (Gets::OfManyCallers, false)] {
+        let mut session = Session::open_with(options().rpc_deadline(seconds(3)), tune());
+        let id = session.channel();
+        session.view(id).pipeline_gets(gets);
+        for _ in 0..2 {
+            let request = session.conn.next_request();
+            session.view(id).get(request, &Default::default()).unwrap();
+        }
+
+        let mut in_time = Vec::new();
+        for delivery_tag in 1..=2 {
+            session.advance(seconds(2));
+            let ok = basic::GetOk {
+                delivery_tag,
+                ..Default::default()
+            };
+            session.feed(wire().content(1, ok, &Properties::EMPTY, b"body"));
+            in_time.push(matches!(session.only_event(), Event::Reply(_, Ok(_))));
+        }
+        assert_eq!(in_time, [true, is_in_time]);
+    }
+}

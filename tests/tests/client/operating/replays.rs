@@ -211,3 +211,24 @@ async fn a_replay_that_fails_leaves_its_messages() {
     assert_eq!(target.rest().await, [0]);
     assert_eq!(dead.rest().await, [1, 2, 3, 4]);
 }
+
+#[tokio::test]
+async fn a_replay_asks_for_at_most_32_small_messages_and_for_fewer_large_ones() {
+    for (size, count, most) in [(10, 200, 32), (3 << 20, 12, 3)] {
+        let (broker, client) = crate::support::stage().await;
+        let parked = broker.queue("work.parked");
+        parked.declare();
+        assert!((0..count).all(|_| parked.put(vec![0; size])));
+
+        let mut seen = 0;
+        let mut ahead = Vec::new();
+        let choose = |_: &amqp_client::proto::Delivery| {
+            ahead.push(count - parked.ready() - seen);
+            seen += 1;
+            true
+        };
+        client.replay("work.parked", "work", choose).await.unwrap();
+        assert!(ahead.iter().all(|ahead| *ahead <= most), "{ahead:?}");
+        assert_eq!(broker.queue("work").ready(), count);
+    }
+}

@@ -1,0 +1,68 @@
+//! A channel that serves the next caller keeps nothing of the last one, and closes when nobody comes.
+
+use amqp_client::codec::MethodId;
+use amqp_client::prelude::*;
+use amqp_tests::Proxy;
+
+use crate::support::*;
+
+#[tokio::test]
+async fn the_channels_of_a_get_a_transaction_and_a_declaration_close_by_themselves() {
+    let (broker, _) = stage().await;
+    let proxy = Proxy::start(broker.address()).await;
+    let client = connect(options(proxy.address())).await;
+
+    let mut transaction = client.transaction();
+    transaction
+        .publish("", "work", message("tea"))
+        .await
+        .unwrap();
+    assert!(transaction.commit().await.unwrap().returned.is_empty());
+    drop(transaction);
+    let settled = client.get("work").await.unwrap().unwrap();
+    settled.ack();
+    assert_eq!(client.queue_length("work").await.unwrap(), 0);
+
+    assert_eq!(proxy.count(MethodId::CHANNEL_OPEN), 3);
+    until("three closes", || proxy.count(MethodId::CHANNEL_CLOSE) == 3).await;
+    assert_eq!(settled.body(), b"tea");
+}
+
+#[tokio::test]
+async fn a_transaction_does_not_commit_what_an_earlier_one_has_dropped() {
+    let (broker, client) = stage().await;
+    for commits in [true, false, true] {
+        let mut transaction = client.transaction();
+        transaction
+            .publish("", "work", message("tea"))
+            .await
+            .unwrap();
+        if commits {
+            assert!(transaction.commit().await.unwrap().returned.is_empty());
+        }
+    }
+    assert_eq!(broker.queue("work").ready(), 2);
+}
+
+/// For the broker, the empty name means the queue that the channel has last declared.
+#[tokio::test]
+async fn the_empty_name_does_not_reach_the_queue_of_an_earlier_call() {
+    let (broker, client) = stage().await;
+    broker.queue("work").put("tea");
+    let binding = Binding::queue("").to("amq.fanout");
+    for call in ["get", "consume", "replay", "bind"] {
+        let work = QueueDeclare::new("work").passive();
+        client.declare(Topology::new().queue(work)).await.unwrap();
+        let error = match call {
+            "get" => client.get("").await.unwrap_err(),
+            "consume" => client.consume(Consume::new("")).await.unwrap_err(),
+            "replay" => client.replay("", "work", |_| true).await.unwrap_err(),
+            _ => {
+                let topology = Topology::new().binding(binding.clone());
+                client.declare(topology).await.unwrap_err().into()
+            }
+        };
+        assert!(format!("{error:#}").contains("empty"), "{call}: {error:#}");
+    }
+    assert_eq!(broker.queue("work").ready(), 1);
+}
