@@ -210,7 +210,7 @@ impl Channel {
 
     /// Like [`confirm_select_with`](Self::confirm_select_with) on a channel without a mode, but
     /// does not wait for the reply.
-    pub(crate) fn confirm_select_ahead(
+    pub(super) fn confirm_select_ahead(
         self,
         options: ConfirmOptions,
     ) -> Result<ConfirmChannel, Error> {
@@ -237,13 +237,20 @@ impl Channel {
     /// # Cancel safety
     /// Like [`confirm_select`](Self::confirm_select).
     pub async fn tx_select(self) -> Result<TxChannel, Error> {
+        self.start_tx_select().await
+    }
+
+    /// Sends tx.select. The future waits for the reply.
+    pub(super) fn start_tx_select(self) -> impl Future<Output = Result<TxChannel, Error>> {
         let select = |view: &mut View<'_>, request| view.select_tx(request);
-        let call = self.core.send(select)?;
-        call.reply::<tx::Select>().await?;
-        Ok(Channel {
-            core: self.core,
-            mode: Tx(()),
-        })
+        let call = self.core.send(select);
+        async move {
+            call?.reply::<tx::Select>().await?;
+            Ok(Channel {
+                core: self.core,
+                mode: Tx(()),
+            })
+        }
     }
 }
 
@@ -258,7 +265,7 @@ impl Clone for ConfirmChannel {
     }
 }
 
-impl Channel {
+impl<M> Channel<M> {
     /// Returns another handle, for callers that do not publish with it.
     pub(crate) fn share(&self) -> Channel {
         Channel::new(self.core.clone())

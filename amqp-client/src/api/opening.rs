@@ -2,7 +2,8 @@
 
 use amqp_codec::MethodId;
 
-use super::Channel;
+use super::{Channel, ConfirmChannel, TxChannel};
+use crate::config::ConfirmOptions;
 use crate::driver::Call;
 use crate::error::Error;
 
@@ -37,6 +38,23 @@ impl OpeningChannel {
     pub(crate) async fn use_when_open(&mut self) -> Result<Channel, Error> {
         self.wait().await?;
         Ok(self.channel.share())
+    }
+
+    pub(crate) async fn opened_for_tx(mut self) -> Result<TxChannel, Error> {
+        let selecting = self.use_early().await?.start_tx_select();
+        self.wait().await?;
+        selecting.await
+    }
+
+    pub(crate) async fn opened_for_confirms(
+        self,
+        options: ConfirmOptions,
+    ) -> Result<ConfirmChannel, Error> {
+        let channel = self.opened().await?;
+        match channel.core.broker().reads_ahead {
+            true => channel.confirm_select_ahead(options),
+            false => channel.confirm_select_with(options).await,
+        }
     }
 
     pub(crate) async fn opened(mut self) -> Result<Channel, Error> {

@@ -52,7 +52,7 @@ impl TxChannel {
     /// Makes the outcome unknown if the broker may have applied what it has got of the transaction.
     pub(crate) fn doubt(&self, error: CommitError) -> CommitError {
         match error {
-            error if self.core.rolls_back() => error,
+            error if self.core.broker().rolls_back => error,
             CommitError::Refused(refused) => {
                 CommitError::unknown(UsageError::ChannelClosed(refused.closed))
             }
@@ -82,7 +82,7 @@ impl TxChannel {
     /// # Cancel safety
     /// Dropping the future closes the channel, which also rolls back the transaction.
     pub async fn rollback(&mut self) -> Result<Vec<Returned>, Error> {
-        if !self.core.rolls_back() {
+        if !self.core.broker().rolls_back {
             tracing::warn!(
                 "this broker is not known to roll back: the transaction may have taken effect"
             );

@@ -10,8 +10,8 @@ use super::row::Row;
 use super::{client, connection};
 
 // Round trips. A channel waits for each reply before its next request, but channels work at once.
-// `Client` waits neither for open-ok before a declaration, nor for confirm.select-ok, and the channel
-// of a declaration serves the next caller.
+// `Client` waits neither for open-ok before a declaration or tx.select, nor for confirm.select-ok,
+// and the channel of a declaration serves the next caller.
 const CONNECT: u128 = 3;
 const OPEN: u128 = 1;
 const SELECT: u128 = 1;
@@ -212,7 +212,7 @@ pub(super) fn rows() -> Vec<Row> {
         // right to publish, declares the way back, and tries that too. Its rounds grow from 1 to
         // 32 messages, and the gets of a round travel with the copies of the one before.
         row!(client::replay_351_parked_messages)
-            .round_trips(DECLARE + CONSUME + CONNECT + 2 * (OPEN + SELECT + ROLLBACK))
+            .round_trips(DECLARE + CONSUME + CONNECT + 2 * (SELECT + ROLLBACK))
             .round_trips(OPEN + DECLARE + BIND)
             .round_trips(OPEN + GET + OPEN + 16 * CONFIRM + CLOSE)
             .sends("connection.start-ok, connection.tune-ok, connection.open, connection.close")
@@ -288,15 +288,15 @@ pub(super) fn rows() -> Vec<Row> {
             .sends("tx.select, 20 basic.publish, 20 basic.ack, 20 tx.commit")
             .peak_channels(1),
         row!(client::commit_20_publishes)
-            .round_trips(OPEN + SELECT + 20 * COMMIT)
+            .round_trips(SELECT + 20 * COMMIT)
             .sends("channel.open, tx.select, 20 basic.publish, 20 tx.commit")
             .peak_channels(1),
         row!(client::begin_20_transactions)
-            .round_trips(OPEN + SELECT + 20 * COMMIT)
+            .round_trips(SELECT + 20 * COMMIT)
             .sends("channel.open, tx.select, 20 basic.publish, 20 tx.commit")
             .peak_channels(1),
         row!(client::commit_20_acks_with_results)
-            .round_trips(SUBSCRIBE + SELECT + 20 * COMMIT + UNSUBSCRIBE_TX)
+            .round_trips(SELECT + CONSUME + 20 * COMMIT + UNSUBSCRIBE_TX)
             .sends(CONSUMER)
             .sends("tx.select, 20 basic.publish, 20 basic.ack, 22 tx.commit")
             .peak_channels(1),
@@ -321,7 +321,7 @@ pub(super) fn rows() -> Vec<Row> {
         // The first commit of several messages tries out whether the broker takes their size.
         row!(client::commit_5_times_into_ten_queues_with_limits)
             .round_trips(OPEN + DECLARE + OPEN + 5 * ASK_LENGTH)
-            .round_trips(OPEN + SELECT + ROLLBACK)
+            .round_trips(SELECT + ROLLBACK)
             .sends("channel.open, tx.select, basic.publish, tx.rollback")
             .round_trips(OPEN + SELECT + 5 * CONFIRM)
             .sends(PUBLISHER)

@@ -51,7 +51,7 @@ async fn probe(pool: &Pool, exchange: &ShortStr<'static>) -> Result<(), Error> {
         true => exchange.clone(),
         false => ShortStr::EMPTY,
     };
-    let mut channel = pool.channel().await?.tx_select().await?;
+    let mut channel = pool.opening_channel().await?.opened_for_tx().await?;
     (channel.publish(exchange, SHORT_QUEUE, Message::new(""))).await?;
     channel.rollback().await.map(drop)
 }

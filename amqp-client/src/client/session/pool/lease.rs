@@ -74,16 +74,12 @@ impl Pool {
             return Ok(claim);
         }
 
-        let opening = self.start_for_publishing()?;
+        let options = usage.options.clone();
+        let opening = self.start_for_publishing(|opening| opening.opened_for_confirms(options))?;
         let (handover, claim) = self.openings.add(usage.clone());
         let pool = Arc::downgrade(self);
         let usage = usage.clone();
-        let broker = self.connection.broker();
-        let open = async move {
-            let options = usage.options.clone();
-            let channel = opening.await?.with_confirms(options, broker).await?;
-            Ok(Lease::new(channel, usage, pool))
-        };
+        let open = async move { Ok(Lease::new(opening.await?, usage, pool)) };
         self.runtime
             .spawn(async move { handover.finish(open.await) });
         Ok(claim)

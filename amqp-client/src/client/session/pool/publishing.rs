@@ -11,14 +11,13 @@ use tokio::time::Instant;
 
 use super::idle::{Idle, LINGER};
 use super::{Pool, Purpose};
-use crate::api::{Channel, ConfirmChannel, TxChannel};
+use crate::api::{Channel, ConfirmChannel, OpeningChannel, TxChannel};
 use crate::client::broker_errors::{ErrorClass, is_low_on_disk};
 use crate::client::session::low_disk::{LowDisk, Refusal};
-use crate::config::ConfirmOptions;
 use crate::counts::Counts;
 use crate::error::{Closed, Error, Initiator, Operation, UsageError, short_text};
 use crate::mutex::Mutex;
-use crate::proto::{Behaviour, ChannelId};
+use crate::proto::ChannelId;
 
 /// The number of exchanges that a channel remembers.
 const MAX_EXCHANGES: usize = 256;
@@ -34,7 +33,7 @@ pub(in crate::client) struct PublishChannel<C> {
     channel: C,
     /// When the channel was ready for its first message.
     opened_at: Instant,
-    /// How long the broker has taken to answer channel.open. Zero for a channel that was idle.
+    /// How long the broker has taken to open the channel. Can be zero if the channel was idle.
     round_trip: Duration,
     /// The pool counts its channels for publishing by these references.
     registry: Arc<Registry>,
@@ -65,24 +64,6 @@ struct Record {
 }
 
 impl<C> PublishChannel<C> {
-    /// Changes the mode of the channel with `select`.
-    pub(in crate::client) async fn select<D, F>(
-        self,
-        select: impl FnOnce(C) -> F,
-    ) -> Result<PublishChannel<D>, Error>
-    where
-        F: Future<Output = Result<D, Error>>,
-    {
-        Ok(PublishChannel {
-            channel: select(self.channel).await?,
-            opened_at: Instant::now(),
-            round_trip: self.round_trip,
-            registry: self.registry,
-            exchanges: self.exchanges,
-            low_disk: self.low_disk,
-        })
-    }
-
     /// Notes that the channel is about to publish to this exchange.
     pub(in crate::client) fn note_exchange(&self, exchange: &ShortStr<'static>) {
         let mut exchanges = self.exchanges.lock();
@@ -101,19 +82,7 @@ impl<C> PublishChannel<C> {
     }
 }
 
-impl PublishChannel<Channel> {
-    pub(super) async fn with_confirms(
-        self,
-        options: ConfirmOptions,
-        broker: Behaviour,
-    ) -> Result<PublishChannel<ConfirmChannel>, Error> {
-        let select = async |channel: Channel| match broker.reads_ahead {
-            true => channel.confirm_select_ahead(options),
-            false => channel.confirm_select_with(options).await,
-        };
-        self.select(select).await
-    }
-
+impl PublishChannel<TxChannel> {
     /// Returns a second handle, for a consumer on the same channel.
     pub(in crate::client) fn share_with_consumer(&self) -> Channel {
         let number: u16 = self.id().number;
@@ -153,13 +122,16 @@ impl<C> DerefMut for PublishChannel<C> {
 }
 
 impl Pool {
-    /// Opens a channel for publishing that the caller keeps.
-    pub(in crate::client) async fn publishing_channel(
+    /// Opens a channel for publishing that the caller keeps. `finish` selects its mode.
+    pub(in crate::client) async fn publishing_channel<M, F>(
         &self,
-    ) -> Result<PublishChannel<Channel>, Error> {
-        let start = || self.start_for_publishing();
-        let opened = async { self.in_turn(Purpose::Publishing, start).await?.await };
-        let opened: Result<PublishChannel<Channel>, Error> = opened.await;
+        finish: impl Fn(OpeningChannel) -> F + Copy,
+    ) -> Result<PublishChannel<Channel<M>>, Error>
+    where
+        F: Future<Output = Result<Channel<M>, Error>>,
+    {
+        let start = || self.start_for_publishing(finish);
+        let opened = async { self.in_turn(Purpose::Publishing, start).await?.await }.await;
         self.note_opening(opened.as_ref().err());
         opened
     }
@@ -169,8 +141,7 @@ impl Pool {
         if let Some(Idle::Tx(channel)) = self.idle.take(|idle| matches!(idle, Idle::Tx(_))) {
             return Ok(channel);
         }
-        let channel = self.publishing_channel().await?;
-        channel.select(Channel::tx_select).await
+        self.publishing_channel(OpeningChannel::opened_for_tx).await
     }
 
     /// Takes back a channel with nothing to commit.
@@ -228,9 +199,16 @@ impl Pool {
 
     /// Sends channel.open, and returns the future of the channel. Publishers leave a few channels
     /// to consumers and repairs, unless they have none at all.
-    pub(super) fn start_for_publishing(
+    pub(super) fn start_for_publishing<M, F, S>(
         &self,
-    ) -> Result<impl Future<Output = Result<PublishChannel<Channel>, Error>> + use<>, UsageError>
+        finish: S,
+    ) -> Result<
+        impl Future<Output = Result<PublishChannel<Channel<M>>, Error>> + use<M, F, S>,
+        UsageError,
+    >
+    where
+        S: FnOnce(OpeningChannel) -> F,
+        F: Future<Output = Result<Channel<M>, Error>>,
     {
         let numbers: usize = self.channel_max.into();
         let reserve: usize = (numbers / 8).min(32);
@@ -243,7 +221,7 @@ impl Pool {
         let (registry, low_disk) = (self.publishing.clone(), self.low_disk.clone());
         let asked_at: Instant = Instant::now();
         Ok(async move {
-            let channel: Channel = opening.opened().await?.without_returns();
+            let channel = finish(opening).await?.without_returns();
             let exchanges: Arc<Exchanges> = Arc::default();
             let record = Record {
                 id: channel.id(),

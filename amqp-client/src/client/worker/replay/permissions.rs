@@ -11,7 +11,7 @@ use crate::message::Message;
 /// RabbitMQ checks the right when a message arrives, and routes it only at the commit.
 pub(super) async fn check_write_right(pool: &Arc<Pool>, exchange: &str) -> Result<(), Error> {
     if pool.connection.broker().rolls_back {
-        let mut channel = pool.channel().await?.tx_select().await?;
+        let mut channel = pool.opening_channel().await?.opened_for_tx().await?;
         channel.publish(exchange, "", Message::new("")).await?;
         channel.rollback().await?;
     }
