@@ -93,8 +93,7 @@ impl Recorder {
 
     /// Counts a new publish as in flight until it [ends](Publishing::end).
     #[inline]
-    pub(in crate::client) fn publish(&self, bytes: usize) -> Publishing<'_> {
-        let began = Instant::now();
+    pub(in crate::client) fn publish(&self, bytes: usize, began: Instant) -> Publishing<'_> {
         let bytes = bytes as u64;
         let mut state = self.state.lock();
         state.metrics.in_flight += 1;
@@ -277,8 +276,15 @@ impl Publishing<'_> {
     #[inline]
     pub(in crate::client) fn end(&mut self, ending: PublishEnding) -> Duration {
         let time = self.began.elapsed();
+        self.end_after(time, ending);
+        time
+    }
+
+    /// Like [`end`](Self::end), for a caller that has read the clock.
+    #[inline]
+    pub(in crate::client) fn end_after(&mut self, time: Duration, ending: PublishEnding) {
         if std::mem::replace(&mut self.has_ended, true) {
-            return time;
+            return;
         }
         let mut state = self.recorder.state.lock();
         state.remove_in_flight(self.bucket, self.bytes);
@@ -289,6 +295,5 @@ impl Publishing<'_> {
         drop(state);
         #[cfg(feature = "metrics")]
         self.recorder.facade.record_publish(ending, time);
-        time
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use amqp_codec::ShortStr;
+use tokio::time::Instant;
 use tracing::Level;
 
 use super::failure::{FailureReason, PublishFailure, Published};
@@ -26,8 +27,14 @@ pub(in crate::client) struct PublishRecord<'c> {
 impl<'c> PublishRecord<'c> {
     #[inline]
     pub(in crate::client) fn new(recorder: &'c Recorder, publication: &Publication) -> Self {
+        PublishRecord::since(recorder, publication, Instant::now())
+    }
+
+    /// For one of many publishes that begin together.
+    #[inline]
+    pub(super) fn since(recorder: &'c Recorder, publication: &Publication, began: Instant) -> Self {
         PublishRecord {
-            metrics_guard: recorder.publish(publication.message.body().len()),
+            metrics_guard: recorder.publish(publication.message.body().len(), began),
             copy: match tracing::level_enabled!(Level::DEBUG) {
                 true => copy(publication),
                 false => None,
@@ -36,7 +43,7 @@ impl<'c> PublishRecord<'c> {
     }
 
     /// Returns the time at which the publish started.
-    pub(in crate::client) fn began(&self) -> tokio::time::Instant {
+    pub(in crate::client) fn began(&self) -> Instant {
         self.metrics_guard.began()
     }
 
@@ -59,12 +66,34 @@ impl<'c> PublishRecord<'c> {
         }
     }
 
+    /// Like [`end`](Self::end), for one of many publishes that are confirmed after `latency`.
+    #[inline]
+    pub(super) fn end_after(
+        mut self,
+        latency: Duration,
+        id: ShortStr<'static>,
+        result: Result<(), Box<PublishFailure>>,
+    ) -> Result<Published, PublishFailure> {
+        if let Err(failure) = result {
+            return self.end(id, Err(*failure));
+        }
+        self.confirmed_after(latency);
+        Ok(Published { id, latency })
+    }
+
     /// Counts and logs the publish as confirmed. Returns the time since the publish started.
     #[inline]
     pub(in crate::client) fn confirmed(&mut self) -> Duration {
-        let latency = self.metrics_guard.end(PublishEnding::Confirmed);
-        self.log_copy(latency, "confirmed");
+        let latency = self.began().elapsed();
+        self.confirmed_after(latency);
         latency
+    }
+
+    #[inline]
+    fn confirmed_after(&mut self, latency: Duration) {
+        self.metrics_guard
+            .end_after(latency, PublishEnding::Confirmed);
+        self.log_copy(latency, "confirmed");
     }
 
     /// Like [`end`](Self::end), for a publish that gets no confirm.
