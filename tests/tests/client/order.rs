@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_broker::Broker;
-use amqp_client::client::{FailureReason, NotSentReason, PublishFailure, Published, Unroutable};
+use amqp_client::client::{
+    Batch, FailureReason, NotSentReason, PublishFailure, Published, Unroutable,
+};
 use amqp_client::codec::MethodId;
 use amqp_client::{
     Binding, Client, ConnectOptions, ExchangeDeclare, Message, Publication, Publisher,
@@ -359,6 +361,171 @@ async fn a_channel_that_opens_too_late_serves_the_next_ordered_publisher() {
     };
     let (published, ()) = tokio::join!(second.publish("", "work", numbered(1)), server);
     published.unwrap();
+}
+
+/// These batches are long enough to have several places in their lane.
+mod long_batch {
+    use super::*;
+
+    const ORDERS: [fn(Publisher) -> Publisher; 2] = [|it| it, Publisher::ordered];
+
+    fn batch_of(publisher: &Publisher, numbers: Range<u32>) -> Batch {
+        let mut batch = publisher.batch();
+        numbers.for_each(|number| batch.add("", "work", numbered(number)));
+        batch
+    }
+
+    /// Returns each run of equal outcomes, and checks that each failure has its own message.
+    fn runs(outcomes: &[Outcome]) -> Vec<(usize, &'static str)> {
+        for (number, outcome) in (0..).zip(outcomes) {
+            if let Err(failure) = outcome {
+                assert_eq!(parse(failure.publication.message.body()), number);
+            }
+        }
+        let runs = outcomes.chunk_by(|one, next| word(one) == word(next));
+        runs.map(|run| (run.len(), word(&run[0]))).collect()
+    }
+
+    #[tokio::test]
+    async fn goes_on_after_one_poll() {
+        for order in ORDERS {
+            let (broker, client) = stage().await;
+            let mut finish = Box::pin(batch_of(&order(client.publisher()), 0..3000).finish());
+            assert!(poll!(&mut finish).is_pending());
+            until("all messages", || broker.queue("work").ready() == 3000).await;
+            assert_eq!(runs(&finish.await), [(3000, "ok")]);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn sends_no_more_once_it_is_dropped() {
+        for order in ORDERS {
+            let (client, mut peer, _servers) = connected().await;
+            let publisher = order(client.publisher().not_mandatory().in_flight(200, 1 << 20));
+            let mut finish = Box::pin(batch_of(&publisher, 0..1000).finish());
+            assert!(poll!(&mut finish).is_pending());
+            let channel = peer.open_confirm_channel().await;
+            for number in 0..200 {
+                assert_eq!(parse(&peer.expect_publish().await.body), number);
+            }
+
+            drop(finish);
+            peer.send_ack(channel, 200, true).await;
+            peer.accept_channel_close(channel).await;
+            let metrics = client.metrics();
+            assert_eq!((metrics.in_flight, metrics.published.abandoned), (0, 1000));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn ends_at_its_own_deadline_behind_a_message_with_more_time() {
+        let (client, _, _servers) = connected().await;
+        let patient = client.publisher().ordered().deadline(Duration::MAX);
+        let mut first = Box::pin(patient.publish("", "work", numbered(0)));
+        assert!(poll!(&mut first).is_pending());
+        let hasty = patient.clone().deadline(Duration::from_secs(1));
+        let outcomes = soon("the deadline", batch_of(&hasty, 0..300).finish()).await;
+        assert_eq!(runs(&outcomes), [(1, "disconnected"), (299, "stopped")]);
+    }
+
+    #[tokio::test]
+    async fn fails_only_what_a_fault_in_its_middle_concerns() {
+        let long = "x".repeat(256);
+        let [unordered, ordered] = ORDERS;
+        let rows = [
+            (unordered, &long[..], "invalid", "ok"),
+            (ordered, &long[..], "invalid", "stopped"),
+            (unordered, "nowhere", "unroutable", "ok"),
+        ];
+        for (order, key, fault, rest) in rows {
+            let (broker, client) = stage().await;
+            let mut batch = batch_of(&order(client.publisher()), 0..200);
+            batch.add("", key, numbered(200));
+            (201..500).for_each(|number| batch.add("", "work", numbered(number)));
+            let outcomes = soon("the outcomes", batch.finish()).await;
+            assert_eq!(runs(&outcomes), [(200, "ok"), (1, fault), (299, rest)]);
+            let confirmed = (0..500).filter(|number| outcomes[*number as usize].is_ok());
+            assert!(stored(&broker).into_iter().eq(confirmed));
+        }
+    }
+
+    /// The nack comes while the next message waits for room, and the rest in the lane.
+    #[tokio::test(start_paused = true)]
+    async fn stops_within_its_limit_after_a_nack_if_it_is_ordered() {
+        let (client, mut peer, _servers) = connected().await;
+        let publisher = client.publisher().not_mandatory().in_flight(200, 1 << 20);
+        let server = async {
+            let channel = peer.open_confirm_channel().await;
+            for _ in 0..200 {
+                peer.expect_publish().await;
+            }
+            peer.send_nack(channel, 50, false).await;
+            peer.send_ack(channel, 200, true).await;
+        };
+        let batch = batch_of(&publisher.ordered(), 0..1000);
+        let (outcomes, ()) = tokio::join!(batch.finish(), server);
+        let expected = [(49, "ok"), (1, "rejected"), (150, "ok"), (800, "stopped")];
+        assert_eq!(runs(&outcomes), expected);
+    }
+
+    /// The channel has room again, because it does not count those messages.
+    #[tokio::test(start_paused = true)]
+    async fn counts_confirmed_messages_behind_an_open_one_if_it_is_ordered() {
+        let (client, mut peer, _servers) = connected().await;
+        let publisher = client.publisher().not_mandatory();
+        let publisher = publisher.in_flight(4, 1 << 20).ordered();
+        let mut first = Box::pin(batch_of(&publisher, 0..4).finish());
+        assert!(poll!(&mut first).is_pending());
+        let channel = peer.open_confirm_channel().await;
+        for _ in 0..4 {
+            peer.expect_publish().await;
+        }
+        for tag in 2..=4 {
+            peer.send_ack(channel, tag, false).await;
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+
+        let second = batch_of(&publisher, 0..300).finish().await;
+        assert_eq!(runs(&first.await), [(1, "unknown"), (3, "ok")]);
+        assert_eq!(runs(&second), [(300, "stopped")]);
+    }
+
+    /// Only the outgoing buffer holds the batch back, and has room for some 500 of its messages.
+    #[tokio::test(start_paused = true)]
+    async fn lets_another_publish_pass() {
+        let (client, mut peer, _servers) = connected().await;
+        let publisher = client.publisher().not_mandatory();
+        let publisher = publisher.in_flight(usize::MAX, usize::MAX);
+        let mut first = Box::pin(publisher.publish("", "work", message("first")));
+        assert!(poll!(&mut first).is_pending());
+        peer.open_confirm_channel().await;
+        peer.expect_publish().await;
+        let mut batch = publisher.batch();
+        (0..5000).for_each(|_| batch.add("", "work", Message::new(vec![0; 1024])));
+        let mut finish = Box::pin(batch.finish());
+        assert!(poll!(&mut finish).is_pending());
+        peer.open_confirm_channel().await;
+        peer.expect_publish().await;
+
+        let mut other = Box::pin(publisher.publish("", "work", message("other")));
+        assert!(poll!(&mut other).is_pending());
+        let mut ahead = 0;
+        while peer.expect_publish().await.body != b"other"[..] {
+            ahead += 1;
+        }
+        assert!(ahead < 2000, "{ahead}");
+    }
+
+    #[tokio::test]
+    async fn passes_on_a_panic_of_the_callback() {
+        let (_broker, client) = stage().await;
+        let publisher = client.publisher().ordered();
+        let mut batch = batch_of(&publisher.on_unroutable(|_| panic!("the callback")), 0..200);
+        (200..300).for_each(|number| batch.add("", "nowhere", numbered(number)));
+        let finish = AssertUnwindSafe(batch.finish()).catch_unwind();
+        let panic = soon("the panic", finish).await.unwrap_err();
+        assert_eq!(panic.downcast_ref(), Some(&"the callback"));
+    }
 }
 
 #[tokio::test]

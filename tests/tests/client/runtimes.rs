@@ -165,6 +165,31 @@ fn all_parts_tell_that_the_runtime_of_the_client_has_ended() {
 }
 
 #[test]
+fn a_batch_gets_each_message_back_when_the_runtime_of_the_client_ends() {
+    let (own, other, brokers) = (running(), resting(), running());
+    let broker = brokers.block_on(restartable());
+    assert!(broker.queue("work").declare());
+    let client = own.block_on(connect(options(broker.address())));
+    other.block_on(async {
+        let held = broker.on_publish("work").hold().always();
+        let mut batch = client.publisher().in_flight(10, 1 << 20).batch();
+        (0..300).for_each(|_| batch.add("", "work", message("tea")));
+        let mut finish = Box::pin(batch.finish());
+        assert!(futures_util::poll!(&mut finish).is_pending());
+        assert!(held.wait_until_applied(10).await);
+
+        own.shutdown_background();
+
+        let outcomes = soon("the batch", finish).await.into_iter();
+        let is_unknown = outcomes.map(Result::unwrap_err).map(|failure| {
+            assert_eq!(failure.publication.message.body(), "tea");
+            matches!(failure.reason, FailureReason::Unknown(_))
+        });
+        assert!(is_unknown.eq((0..300).map(|number| number < 10)));
+    });
+}
+
+#[test]
 fn what_is_flushed_survives_the_end_of_the_runtime() {
     let brokers = running();
     let broker = brokers.block_on(restartable());

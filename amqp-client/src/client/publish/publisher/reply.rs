@@ -4,7 +4,8 @@
 //! publish that the runtime drops.
 
 use std::any::Any;
-use std::ops::{Deref, DerefMut};
+use std::collections::VecDeque;
+use std::ops::{Deref, DerefMut, Range};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
@@ -27,7 +28,7 @@ pub(super) enum Reply {
     Panic(Box<dyn Any + Send>),
 }
 
-/// The caller's end.
+/// The caller's end. The messages of a batch or a commit share one.
 #[derive(Default)]
 pub(super) struct Mailbox {
     /// Wakers can run user code, so they are cloned, woken and dropped outside of the lock.
@@ -41,6 +42,14 @@ struct Contents {
     reply: Option<Reply>,
     waker: Option<Waker>,
     wake_at: WakeAt,
+    /// Takes the place of `reply` for the results of a batch or a commit.
+    endings: Option<Box<Endings>>,
+}
+
+/// The results that the caller has not read. Retries make them come in any order.
+struct Endings {
+    first_number: u64,
+    slots: VecDeque<Option<Ending>>,
 }
 
 /// When the caller is woken if its message is sent on a shared channel.
@@ -60,7 +69,34 @@ pub(super) struct Entrusted {
     pub(super) mailbox: Arc<Mailbox>,
 }
 
+impl Endings {
+    #[inline]
+    fn set(&mut self, number: u64, ending: Ending) {
+        self.slots[(number - self.first_number) as usize] = Some(ending);
+    }
+}
+
 impl Mailbox {
+    pub(super) fn for_many(first_number: u64, count: usize) -> Self {
+        let slots = std::iter::repeat_with(|| None).take(count).collect();
+        let mailbox = Mailbox::default();
+        mailbox.contents.lock().endings = Some(Box::new(Endings {
+            first_number,
+            slots,
+        }));
+        mailbox
+    }
+
+    /// Moves the next results of a batch to `endings`, up to the first that has not come.
+    pub(super) fn take_endings(&self, endings: &mut Vec<Ending>) {
+        if let Some(unread) = &mut self.contents.lock().endings {
+            let slots = &mut unread.slots;
+            let count = slots.iter().take_while(|slot| slot.is_some()).count();
+            endings.extend(slots.drain(..count).flatten());
+            unread.first_number += count as u64;
+        }
+    }
+
     pub(super) fn poll_reply(&self, cx: &Context<'_>, wake_at: WakeAt) -> Poll<Reply> {
         let mut waker: Option<Waker> = Some(cx.waker().clone());
         let mut contents = self.contents.lock();
@@ -78,7 +114,7 @@ impl Mailbox {
     /// Tells the task that nobody waits for the reply any more.
     pub(super) fn abandon(&self) {
         self.is_abandoned.store(true, Ordering::Release);
-        self.abandoned.notify_one();
+        self.abandoned.notify_waiters();
     }
 
     pub(super) fn is_abandoned(&self) -> bool {
@@ -86,14 +122,35 @@ impl Mailbox {
     }
 
     pub(super) async fn abandoned(&self) {
-        while !self.is_abandoned() {
-            self.abandoned.notified().await;
+        let abandoned = self.abandoned.notified();
+        if !self.is_abandoned() {
+            abandoned.await;
         }
     }
 
-    fn put(&self, reply: Reply) {
+    /// Gives the caller the result of the publish with this number.
+    #[inline]
+    pub(super) fn end(&self, number: u64, ending: Ending) {
+        self.put(|contents| match &mut contents.endings {
+            Some(unread) => unread.set(number, ending),
+            None => contents.reply = Some(Reply::End(ending)),
+        });
+    }
+
+    /// Tells the caller of a batch that these messages are confirmed.
+    pub(super) fn confirm(&self, numbers: Range<u64>) {
+        self.put(|contents| {
+            if let Some(unread) = &mut contents.endings {
+                numbers.for_each(|number| unread.set(number, Ok(())));
+            }
+        });
+    }
+
+    #[inline]
+    fn put<T>(&self, put: impl FnOnce(&mut Contents) -> T) {
         let mut contents = self.contents.lock();
-        contents.reply = Some(reply);
+        // A second panic of a batch replaces the first, whose drop can run user code.
+        let _replaced = put(&mut contents);
         let waker = contents.waker.take();
         drop(contents);
         waker.into_iter().for_each(Waker::wake);
@@ -110,12 +167,15 @@ impl Entrusted {
 
     pub(super) fn reply(mut self, reply: impl FnOnce(Box<Publish>) -> Reply) {
         if let Some(publish) = self.publish.take() {
-            self.mailbox.put(reply(publish));
+            let reply = reply(publish);
+            self.mailbox.put(|contents| contents.reply.replace(reply));
         }
     }
 
-    pub(super) fn end(self, result: Result<(), FailureReason>) {
-        self.reply(|publish| Reply::End(publish.end(result)));
+    pub(super) fn end(mut self, result: Result<(), FailureReason>) {
+        if let Some(publish) = self.publish.take() {
+            self.mailbox.end(publish.number, publish.end(result));
+        }
     }
 
     /// Gives the caller its confirm, and leaves it to the confirm to wake the caller. A second wake
@@ -156,7 +216,7 @@ impl Drop for Entrusted {
                 true => FailureReason::abandoned(),
                 false => FailureReason::NotSent(NotSentReason::ClientClosed),
             };
-            self.mailbox.put(Reply::End(publish.end(Err(reason))));
+            self.mailbox.end(publish.number, publish.end(Err(reason)));
         }
     }
 }

@@ -8,8 +8,9 @@ use std::task::Poll;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::entry::Entry;
 use super::publish::{AttemptChannel, Placement, Publish};
-use super::queue::{Entry, LaneKey, Queue};
+use super::queue::{LaneKey, Queue, Waiting};
 use super::reply::Reply;
 use crate::api::Confirm;
 use crate::client::publish::attempts::Next;
@@ -99,12 +100,18 @@ impl Sender {
 
     #[inline]
     pub(super) fn try_send(&self, channel: &AttemptChannel, entry: &mut Entry) -> Option<Confirm> {
+        (channel.lease).note_exchange(&entry.publish.publication().exchange);
+        self.with_unwritten(|unwritten| entry.try_send(channel, unwritten, Instant::now()))
+    }
+
+    /// Lends `send` what has been sent during this poll.
+    #[inline]
+    pub(super) fn with_unwritten<T>(&self, send: impl FnOnce(&mut Option<Unwritten>) -> T) -> T {
         // A subscriber for traces must not run under the lock.
-        let mut unwritten: Option<Unwritten> = self.unwritten.lock().take();
-        let send = || entry.publish.try_send(channel, &mut unwritten);
-        let confirm: Option<Confirm> = entry.span.in_scope(send);
+        let mut unwritten = self.unwritten.lock().take();
+        let sent = send(&mut unwritten);
         *self.unwritten.lock() = unwritten;
-        confirm
+        sent
     }
 
     /// Whether the publish is the first of its lane, and its caller waits.
@@ -162,7 +169,7 @@ impl Sender {
     pub(super) fn put_back(&self, entry: Entry) {
         if let Some(entry) = self.unless_expired(entry) {
             // The lane has its task already.
-            _ = self.queue.add(&self.key, entry);
+            _ = self.queue.add(&self.key, Waiting::One(entry));
         }
     }
 

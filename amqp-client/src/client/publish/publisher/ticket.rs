@@ -1,17 +1,21 @@
 //! How a caller adds a publish to the [queue](super::queue), and waits for the result.
+//!
+//! The messages of a batch or a commit share one ticket, and so one timer.
 
 use std::future::poll_fn;
 use std::panic::resume_unwind;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::vec::Drain;
 
 use tokio::time::{Instant, Sleep, sleep_until};
 use tracing::Span;
 
 use super::Publisher;
+use super::entry::Entry;
 use super::publish::{Ending, Publish};
-use super::queue::{Entry, LaneKey};
+use super::queue::{LaneKey, Waiting};
 use super::reply::{Entrusted, Mailbox, Reply, WakeAt};
 use super::task::enqueue;
 use crate::client::publish::attempts::Next;
@@ -24,11 +28,12 @@ use crate::client::publish::failure::{
 /// Dropping a ticket before its reply withdraws the publish, and stops an ordered publisher.
 pub(super) struct Ticket<'p> {
     publisher: &'p Publisher,
-    number: u64,
+    /// For a batch or a commit, that of the first message whose result the caller has not read.
+    pub(super) number: u64,
     until: Instant,
     /// The lane that the publish has joined.
-    key: LaneKey,
-    mailbox: Arc<Mailbox>,
+    pub(super) key: LaneKey,
+    pub(super) mailbox: Arc<Mailbox>,
     has_reply: bool,
 }
 
@@ -61,8 +66,23 @@ impl<'p> Ticket<'p> {
             publish: Entrusted::new(publish, ticket.mailbox.clone()),
             span: Span::current(),
         };
-        enqueue(&publisher.queue, key, entry);
+        enqueue(&publisher.queue, key, Waiting::One(entry));
         ticket
+    }
+
+    /// Returns the ticket for `count` messages that are about to join the publisher's own lane.
+    #[expect(clippy::expect_used, reason = "no input decides this")]
+    pub(super) fn for_many(publisher: &'p Publisher, count: usize, began: Instant) -> Self {
+        let lane = publisher.options.own_lane.as_ref();
+        let number = publisher.queue.next_numbers(count);
+        Ticket {
+            publisher,
+            number,
+            until: began + publisher.options.deadline,
+            key: LaneKey::Own(lane.expect("a batch and a commit have their own lane").id),
+            mailbox: Arc::new(Mailbox::for_many(number, count)),
+            has_reply: false,
+        }
     }
 
     /// Adds a publish whose last attempt has failed.
@@ -89,15 +109,11 @@ impl<'p> Ticket<'p> {
         poll_fn(|cx| self.poll_ack(timer.as_mut(), cx)).await
     }
 
-    fn poll_ack(&mut self, mut timer: Pin<&mut Option<Sleep>>, cx: &mut Context<'_>) -> Poll<bool> {
+    fn poll_ack(&mut self, timer: Pin<&mut Option<Sleep>>, cx: &mut Context<'_>) -> Poll<bool> {
         let Poll::Ready(mut reply) = self.mailbox.poll_reply(cx, WakeAt::Outcome) else {
             // With the caller's own timer, a sent message fails in time even if the connection's
             // task cannot run. The task of the lane fails the other messages.
-            if timer.is_none() {
-                timer.set(Some(sleep_until(self.until)));
-            }
-            let fired = timer.as_pin_mut().map(|timer| timer.poll(cx));
-            return fired.unwrap_or(Poll::Pending).map(|()| false);
+            return self.poll_deadline(timer, cx).map(|()| false);
         };
         if let Reply::Sent(_, channel, confirm) = &mut reply
             // An ack may have to end a quarantine.
@@ -110,6 +126,16 @@ impl<'p> Ticket<'p> {
             self.mailbox.put_back(reply);
         }
         Poll::Ready(self.has_reply)
+    }
+
+    /// Sets `timer` at the first call.
+    #[inline]
+    fn poll_deadline(&self, mut timer: Pin<&mut Option<Sleep>>, cx: &mut Context<'_>) -> Poll<()> {
+        if timer.is_none() {
+            timer.set(Some(sleep_until(self.until)));
+        }
+        let fired = timer.as_pin_mut().map(|timer| timer.poll(cx));
+        fired.unwrap_or(Poll::Pending)
     }
 
     /// Waits until the message is confirmed, the deadline passes, or another attempt would not
@@ -134,6 +160,34 @@ impl<'p> Ticket<'p> {
             };
             *self = Ticket::for_retry(self.publisher, publish).await?;
         }
+    }
+
+    /// Waits for the `count` results of a batch or a commit. Passes them to `report` in their
+    /// order, as they come.
+    pub(super) async fn results(mut self, count: usize, mut report: impl FnMut(Drain<'_, Ending>)) {
+        let end = self.number + count as u64;
+        let mut timer = pin!(None);
+        let mut endings = Vec::new();
+        let poll = |cx: &mut Context<'_>| {
+            // This leaves the waker, so it comes before the look at the results.
+            let reply = self.mailbox.poll_reply(cx, WakeAt::Reply);
+            self.mailbox.take_endings(&mut endings);
+            self.number += endings.len() as u64;
+            report(endings.drain(..));
+            if let Poll::Ready(Reply::Panic(panic)) = reply {
+                resume_unwind(panic);
+            }
+
+            if self.number == end {
+                return Poll::Ready(());
+            }
+            if self.poll_deadline(timer.as_mut(), cx).is_ready() {
+                self.expire();
+            }
+            Poll::Pending
+        };
+        poll_fn(poll).await;
+        self.has_reply = true;
     }
 
     async fn reply(&mut self) -> Reply {
@@ -166,8 +220,8 @@ impl<'p> Ticket<'p> {
         let Publisher { options, queue, .. } = self.publisher;
         if let Some(own) = &options.own_lane {
             queue.stop(own, self.number, obstacle);
-        } else if let Some(entry) = queue.remove(&self.key, self.number) {
-            queue.give_up(entry, obstacle);
+        } else if let Some(waiting) = queue.remove(&self.key, self.number) {
+            queue.give_up_all(waiting, obstacle);
         }
     }
 }
