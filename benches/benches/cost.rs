@@ -87,15 +87,17 @@ const ACKS: [(u64, Limits); 2] = [
     (100, Limits::new(1.1, 2_530.0)),
 ];
 
-/// The ways to use `Publisher`: a name, an argument of the load program, the limit for the
+/// The ways to use `Publisher`: a name, the arguments of the load program, the limit for the
 /// instructions as a multiple of those on a channel, and the allocations that it may add. The count
 /// on a channel varies by 5 % from run to run.
-const PUBLISHERS: [(&str, Option<&str>, f64, f64); 5] = [
-    ("the same through `Publisher`", None, 1.26, 0.05),
-    ("the same, with metrics", Some("--metrics"), 1.42, 0.05),
-    ("the same, waiting for room", Some("--waiting"), 2.45, 2.2),
-    ("the same, ordered", Some("--ordered"), 3.1, 3.2),
-    ("the same, in batches", Some("--batch"), 2.75, 2.2),
+const PUBLISHERS: [(&str, &str, f64, f64); 7] = [
+    ("the same through `Publisher`", "", 1.26, 0.05),
+    ("the same, with metrics", "--metrics", 1.42, 0.05),
+    ("the same, waiting for room", "--waiting", 2.45, 2.2),
+    ("the same, ordered", "--ordered", 3.1, 3.2),
+    ("the same, through a sink", "--sink", 5.2, 5.5),
+    ("the same, in batches", "--batch", 1.18, 0.15),
+    ("the same, ordered batches", "--batch --ordered", 1.18, 0.15),
 ];
 
 /// The cost of a message.
@@ -185,9 +187,11 @@ fn publisher(options: &Options, counter: CallCounter) -> Result<bool, Failure> {
         let bare = measure(&bare, options, counter)?;
         let work = "confirmed publish, standard message, a future each";
         print(work, ack_every, &bare, None);
-        for (work, argument, times, allocations) in PUBLISHERS {
+        for (work, arguments, times, allocations) in PUBLISHERS {
             let mut publisher = publisher.clone();
-            publisher.args.extend(argument.map(String::from));
+            publisher
+                .args
+                .extend(arguments.split_whitespace().map(String::from));
             let limits = Limits::new(bare.allocations + allocations, times * bare.instructions);
             let cost = measure(&publisher, options, counter)?;
             within_limits &= print(work, ack_every, &cost, Some(&limits));

@@ -100,6 +100,15 @@ fn batches_have_every_message_taken() {
 }
 
 #[test]
+fn a_sink_has_every_message_taken() {
+    let broker = NullBroker::start(Config::default()).unwrap();
+    let program = env!("CARGO_BIN_EXE_load-publisher");
+    let args = "confirmed --sink --window 300 --warm-up 30";
+    run(program, broker.address(), args, 2_000).unwrap();
+    assert_eq!(broker.published(), 2_031);
+}
+
+#[test]
 fn a_whole_life_has_no_warm_up() {
     let broker = NullBroker::start(Config::default()).unwrap();
     let life = run(SOCKET, broker.address(), "confirmed --whole-life", 100).unwrap();

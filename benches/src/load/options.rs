@@ -81,6 +81,9 @@ pub struct Options {
     /// Publish one window after another, each as a `Batch`. Only for the `Publisher`.
     #[arg(long)]
     pub batch: bool,
+    /// Publish through `Publisher::sink`. Only for `load-publisher`.
+    #[arg(long)]
+    pub sink: bool,
     /// Run as the body of `#[tokio::main]` does, with a `tracing` subscriber at INFO, instead of on one thread.
     #[cfg(feature = "service")]
     #[arg(long)]

@@ -7,8 +7,9 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use amqp_client::client::Batch;
-use amqp_client::{Client, Message, Publisher};
+use amqp_client::{Client, Message, Publication, Publisher};
 use futures_util::future::{MaybeDone, maybe_done};
+use futures_util::{SinkExt, StreamExt};
 use metrics_exporter_prometheus::PrometheusBuilder;
 
 use super::messages::Messages;
@@ -42,6 +43,12 @@ pub async fn run(options: &Options, meter: &Meter) -> Result<(), Failure> {
                 batch.add("", key, message);
             };
             in_batches(&publisher, options.window, numbers, add).await?;
+        } else if options.sink {
+            let next = || {
+                let (key, message) = messages.next_for_publisher();
+                Publication::new("", key, message)
+            };
+            through_sink(&publisher, options.window, numbers, next).await?;
         } else {
             let publish = || {
                 let (key, message) = messages.next_for_publisher();
@@ -71,6 +78,28 @@ pub(super) async fn in_batches(
         for outcome in batch.finish().await {
             outcome?;
         }
+    }
+    Ok(())
+}
+
+/// Feeds a sink, and reads one outcome for each message that exceeds the window.
+async fn through_sink<E: Into<Failure>>(
+    publisher: &Publisher,
+    window: usize,
+    numbers: Range<u64>,
+    mut next: impl FnMut() -> Result<Publication, E>,
+) -> Result<(), Failure> {
+    let mut sink = publisher.sink(window);
+    for (fed, _) in numbers.enumerate() {
+        if fed >= window {
+            sink.next().await.ok_or("an outcome is missing")??;
+        }
+        sink.feed(next().map_err(Into::into)?).await?;
+    }
+
+    sink.close().await?;
+    while let Some(outcome) = sink.next().await {
+        outcome?;
     }
     Ok(())
 }
