@@ -318,7 +318,9 @@ impl Channel {
         // A closing channel ignores methods, but not its tick or a queue's answer to a commit.
         let is_timeout: bool =
             shared.races.version == Version::V4_0 && is_406_for(&close, MethodId::default());
-        let can_be_late: bool = is_timeout || is_406_for(&close, MethodId::TX_COMMIT);
+        // Only a delivery can time out.
+        let can_be_late: bool =
+            (is_timeout && self.last_tag > 0) || is_406_for(&close, MethodId::TX_COMMIT);
         self.state = match self.state {
             State::ClientClosed if can_be_late && !shared.races.hides_its_name => State::Forgotten,
             State::ClientClosed => State::Crossed,

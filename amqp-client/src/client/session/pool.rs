@@ -57,8 +57,8 @@ pub(in crate::client) struct Pool {
     pub(in crate::client) low_disk: Arc<LowDisk>,
     was_used: AtomicBool,
     silent_at: Mutex<Option<Instant>>,
-    /// How long a caller waits for a free channel.
-    max_wait: Duration,
+    /// How long a caller waits for a free channel: the deadline of a call.
+    pub(in crate::client) max_wait: Duration,
     channel_max: u16,
     publishing: Arc<Registry>,
     shared: SharedChannels,
