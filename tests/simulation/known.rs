@@ -32,9 +32,8 @@ fn a_no_ack_consume_that_times_out_loses_messages() {
 /// The spare connection closes with the main one. The client sends `MessagesLost`.
 #[test]
 fn the_close_of_the_spare_connection_takes_messages_to_their_delivery_limit() {
-    let complaints = [
-        "has reached its delivery limit by the client's own act",
-        "has lost a delivery attempt by the client's own act",
-    ];
-    fails_with(905_411, &complaints);
+    fails_with(
+        905_411,
+        &["has reached its delivery limit by the client's own act"],
+    );
 }

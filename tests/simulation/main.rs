@@ -116,7 +116,7 @@ fn run_seed(simulation: Simulation, seed: u64, case: &str) {
 /// In this seed a relay commits while its silent connection waits for close-ok.
 #[test]
 fn a_commit_on_a_closing_connection_does_not_spin() {
-    run_seed(SERVICES, 809_830, "commit on a closing connection");
+    run_seed(SERVICES, 905_040, "commit on a closing connection");
 }
 
 /// In this seed an outage outlasts the `x-expires` of a queue that has a subscription.

@@ -29,14 +29,10 @@ impl OpeningChannel {
     /// Returns a handle whose first request need not wait for open-ok, if the broker allows that.
     /// The broker may then handle the request long after a timeout, so it must be harmless.
     pub(crate) async fn use_early(&mut self) -> Result<Channel, Error> {
-        match self.channel.core.with(|view| Ok(view.use_early())) {
-            Ok(true) => Ok(self.channel.share()),
-            Ok(false) | Err(_) => self.use_when_open().await,
+        let is_early = self.channel.core.with(|view| Ok(view.use_early()));
+        if !matches!(is_early, Ok(true)) {
+            self.wait().await?;
         }
-    }
-
-    pub(crate) async fn use_when_open(&mut self) -> Result<Channel, Error> {
-        self.wait().await?;
         Ok(self.channel.share())
     }
 

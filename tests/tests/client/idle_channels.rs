@@ -18,10 +18,10 @@ async fn the_channels_of_a_get_a_transaction_and_a_declaration_close_by_themselv
         .await
         .unwrap();
     assert!(transaction.commit().await.unwrap().returned.is_empty());
-    drop(transaction);
     let settled = client.get("work").await.unwrap().unwrap();
-    settled.ack();
     assert_eq!(client.queue_length("work").await.unwrap(), 0);
+    settled.ack();
+    drop(transaction);
 
     assert_eq!(proxy.count(MethodId::CHANNEL_OPEN), 3);
     until("three closes", || proxy.count(MethodId::CHANNEL_CLOSE) == 3).await;
@@ -65,4 +65,44 @@ async fn the_empty_name_does_not_reach_the_queue_of_an_earlier_call() {
         assert!(format!("{error:#}").contains("empty"), "{call}: {error:#}");
     }
     assert_eq!(broker.queue("work").ready(), 1);
+}
+
+#[tokio::test]
+async fn polling_many_queues_leaves_one_channel_open() {
+    let (broker, _) = stage().await;
+    let proxy = Proxy::start(broker.address()).await;
+    let client = connect(options(proxy.address())).await;
+    for queue in ["a", "b", "c", "d"] {
+        broker.queue(queue).declare();
+        assert!(client.get(queue).await.unwrap().is_none());
+    }
+    assert_eq!(proxy.count(MethodId::CHANNEL_CLOSE), 3);
+}
+
+#[tokio::test]
+async fn a_call_that_cannot_be_undone_is_not_left_on_a_silent_link() {
+    for deletes in [true, false] {
+        let (broker, _) = stage().await;
+        broker.queue("work").put("tea");
+        let proxy = Proxy::start(broker.address()).await;
+        let client = connect(options(proxy.address())).await;
+        assert_eq!(client.queue_length("work").await.unwrap(), 1);
+
+        let link = proxy.link(0).await;
+        link.to_client().hold();
+        let call = async {
+            let work = Topology::new().queue(QueueDeclare::new("work"));
+            match deletes {
+                true => drop(client.delete(work).await),
+                false => drop(client.consume(Consume::new("work").no_ack()).await),
+            }
+        };
+        let sent = until("a request", || {
+            proxy.count(MethodId::CHANNEL_OPEN) == 2 || broker.queue("work").ready() == 0
+        });
+        tokio::select! {
+            () = call => panic!("the link is silent"),
+            () = sent => assert_eq!(broker.queue("work").ready(), 1),
+        }
+    }
 }

@@ -155,6 +155,13 @@ impl Pool {
         self.opening_channel().await?.opened().await
     }
 
+    /// Like [`channel`](Self::channel), but takes no idle one. So the link has just answered, and a
+    /// request that cannot be undone is unlikely to take effect long after its timeout.
+    pub(in crate::client) async fn new_channel(&self) -> Result<Channel, Error> {
+        let start = || self.start_new_channel();
+        self.in_turn(Purpose::Other, start).await?.opened().await
+    }
+
     /// Like [`channel`](Self::channel), but does not wait for open-ok.
     pub(in crate::client) async fn opening_channel(&self) -> Result<OpeningChannel, Error> {
         self.in_turn(Purpose::Other, || self.start_channel()).await
@@ -274,11 +281,18 @@ impl Pool {
         has_retired
     }
 
-    /// Takes an idle channel without a mode, or sends channel.open if the budget allows it.
+    /// Takes an idle channel without a mode, or begins to open one.
     fn start_channel(&self) -> Result<OpeningChannel, UsageError> {
-        if let Some(Idle::Plain(channel)) = self.idle.take(|idle| matches!(idle, Idle::Plain(_))) {
-            return Ok(OpeningChannel::of_open(channel));
+        match self.idle.take(|idle| matches!(idle, Idle::Plain(_))) {
+            Some(Idle::Plain(channel)) => Ok(OpeningChannel::of_open(channel)),
+            Some(_) | None => self.start_new_channel(),
         }
+    }
+
+    /// Sends channel.open if the budget allows it.
+    fn start_new_channel(&self) -> Result<OpeningChannel, UsageError> {
+        // Lingering channels must not add up to a limit that the broker has not told yet.
+        self.idle.close_oldest_lingering();
         // The count comes first, because it leaves out a connection that has just ended.
         let held = self.budget.open_channels();
         if self.connection.is_open() && !self.budget.take(held) {

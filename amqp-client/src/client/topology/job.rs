@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use super::description::Item;
 use super::key::Key;
 use super::order::Id;
-use crate::api::Channel;
+use crate::api::{Channel, OpeningChannel};
 use crate::client::broker_errors::may_have_caused;
 use crate::client::session::links::Session;
 use crate::client::session::pool::Pool;
@@ -85,13 +85,12 @@ impl Job {
     }
 
     async fn run_on(&self, pool: &Pool) -> Result<Option<ShortStr<'static>>, JobEnding> {
-        let mut opening = pool.opening_channel().await.map_err(JobEnding::NoChannel)?;
-        let channel = match self.action {
-            Action::Declare => opening.use_early().await,
-            // A deletion must not wait on a silent link, and take effect long after its timeout.
-            Action::Delete => opening.use_when_open().await,
+        let opening = match self.action {
+            Action::Declare => pool.opening_channel().await,
+            Action::Delete => pool.new_channel().await.map(OpeningChannel::of_open),
         };
-        let channel = channel.map_err(JobEnding::NoChannel)?;
+        let mut opening = opening.map_err(JobEnding::NoChannel)?;
+        let channel = opening.use_early().await.map_err(JobEnding::NoChannel)?;
 
         // The close of a connection can overtake open-ok.
         let method = self.action.method(&self.last.key());

@@ -214,7 +214,7 @@ async fn a_replay_that_fails_leaves_its_messages() {
 
 #[tokio::test]
 async fn a_replay_asks_for_at_most_32_small_messages_and_for_fewer_large_ones() {
-    for (size, count, most) in [(10, 200, 32), (3 << 20, 12, 3)] {
+    for (size, count, most) in [(10, 200, 32), (200 << 10, 70, 2)] {
         let (broker, client) = crate::support::stage().await;
         let parked = broker.queue("work.parked");
         parked.declare();

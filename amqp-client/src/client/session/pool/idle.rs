@@ -65,6 +65,10 @@ impl IdleChannels {
         self.close_first(|since, _| since.elapsed() >= idle_for)
     }
 
+    pub(super) fn close_oldest_lingering(&self) {
+        self.close_first(|_, idle| idle.lingers());
+    }
+
     /// Takes the newest channel that fits, so that the surplus ones grow old.
     pub(super) fn take(&self, fits: impl Fn(&Idle) -> bool) -> Option<Idle> {
         loop {
