@@ -90,12 +90,11 @@ const ACKS: [(u64, Limits); 2] = [
 /// The ways to use `Publisher`: a name, the arguments of the load program, the limit for the
 /// instructions as a multiple of those on a channel, and the allocations that it may add. The count
 /// on a channel varies by 5 % from run to run.
-const PUBLISHERS: [(&str, &str, f64, f64); 7] = [
+const PUBLISHERS: [(&str, &str, f64, f64); 6] = [
     ("the same through `Publisher`", "", 1.26, 0.05),
     ("the same, with metrics", "--metrics", 1.42, 0.05),
     ("the same, waiting for room", "--waiting", 2.45, 2.2),
     ("the same, ordered", "--ordered", 3.1, 3.2),
-    ("the same, through a sink", "--sink", 5.2, 5.5),
     ("the same, in batches", "--batch", 1.18, 0.15),
     ("the same, ordered batches", "--batch --ordered", 1.18, 0.15),
 ];
@@ -196,6 +195,12 @@ fn publisher(options: &Options, counter: CallCounter) -> Result<bool, Failure> {
             let cost = measure(&publisher, options, counter)?;
             within_limits &= print(work, ack_every, &cost, Some(&limits));
         }
+
+        // A sink has no limits, because its cost depends on how its tasks are scheduled.
+        let mut sink = publisher;
+        sink.args.push("--sink".into());
+        let cost = measure(&sink, options, counter)?;
+        print("the same, through a sink", ack_every, &cost, None);
     }
     Ok(within_limits)
 }
