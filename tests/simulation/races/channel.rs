@@ -84,6 +84,7 @@ pub(super) struct Channel {
     /// The broker's tags of the direct replies that the client's tags do not count.
     replies: Vec<u64>,
     last_tag: u64,
+    has_published: bool,
     /// The last delivery to a running consumer. Its copies are what a queue sends too late.
     last_delivery: Option<Command>,
 }
@@ -125,6 +126,7 @@ impl Channel {
                 self.loses_close_ok = state == State::Crossed && shared.chance();
                 self.repeat = None;
             }
+            (Method::BasicPublish(_), _) => self.has_published = true,
             (Method::BasicConsume(consume), _) => {
                 let consumer: Consumer = match consume.no_ack {
                     true if consume.queue == DIRECT_REPLY_TO => Consumer::DirectReplies,
@@ -318,9 +320,10 @@ impl Channel {
         // A closing channel ignores methods, but not its tick or a queue's answer to a commit.
         let is_timeout: bool =
             shared.races.version == Version::V4_0 && is_406_for(&close, MethodId::default());
-        // Only a delivery can time out.
+        // On a channel that only publishes, no delivery can time out.
+        let only_publishes = self.has_published && self.last_tag == 0;
         let can_be_late: bool =
-            (is_timeout && self.last_tag > 0) || is_406_for(&close, MethodId::TX_COMMIT);
+            (is_timeout && !only_publishes) || is_406_for(&close, MethodId::TX_COMMIT);
         self.state = match self.state {
             State::ClientClosed if can_be_late && !shared.races.hides_its_name => State::Forgotten,
             State::ClientClosed => State::Crossed,

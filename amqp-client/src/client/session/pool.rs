@@ -155,8 +155,7 @@ impl Pool {
         self.opening_channel().await?.opened().await
     }
 
-    /// Like [`channel`](Self::channel), but takes no idle one. So the link has just answered, and a
-    /// request that cannot be undone is unlikely to take effect long after its timeout.
+    /// Like [`channel`](Self::channel), but takes no idle one, and so shows that the link answers.
     pub(in crate::client) async fn new_channel(&self) -> Result<Channel, Error> {
         let start = || self.start_new_channel();
         self.in_turn(Purpose::Other, start).await?.opened().await

@@ -62,15 +62,22 @@ impl Action {
     }
 }
 
+/// What the writer knows of the link when it starts a job.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LinkCheck {
+    HasJustAnswered,
+    MayBeSilent,
+}
+
 impl Job {
-    pub(super) async fn run(&self, session: &Session) -> JobEnding {
+    pub(super) async fn run(&self, session: &Session, link: LinkCheck) -> JobEnding {
         let main = &session.main;
         let run = async {
             let pool = match self.on_spare {
                 true => session.spare.get().await.ok_or(JobEnding::NoSpare)?,
                 false => main.clone(),
             };
-            self.run_on(&pool).await
+            self.run_on(&pool, link).await
         };
         let result = tokio::select! {
             biased;
@@ -84,10 +91,20 @@ impl Job {
         }
     }
 
-    async fn run_on(&self, pool: &Pool) -> Result<Option<ShortStr<'static>>, JobEnding> {
-        let opening = match self.action {
-            Action::Declare => pool.opening_channel().await,
-            Action::Delete => pool.new_channel().await.map(OpeningChannel::of_open),
+    async fn run_on(
+        &self,
+        pool: &Pool,
+        link: LinkCheck,
+    ) -> Result<Option<ShortStr<'static>>, JobEnding> {
+        let opening = match (self.action, link) {
+            (Action::Declare, _) => pool.opening_channel().await,
+            // A deletion must not wait on a silent link, and take effect long after its timeout.
+            (Action::Delete, LinkCheck::MayBeSilent) => {
+                pool.new_channel().await.map(OpeningChannel::of_open)
+            }
+            (Action::Delete, LinkCheck::HasJustAnswered) => {
+                pool.channel().await.map(OpeningChannel::of_open)
+            }
         };
         let mut opening = opening.map_err(JobEnding::NoChannel)?;
         let channel = opening.use_early().await.map_err(JobEnding::NoChannel)?;
