@@ -210,7 +210,7 @@ pub(super) fn rows() -> Vec<Row> {
             .peak_channels(1),
         // A replay looks for its queue and asks for its type. On a second connection, it tries the
         // right to publish, declares the way back, and tries that too. Its rounds grow from 1 to
-        // 32 messages, and the gets of a round travel with the copies of the one before.
+        // 32 messages, and each is fetched while the one before is copied.
         row!(client::replay_351_parked_messages)
             .round_trips(DECLARE + CONSUME + CONNECT + 2 * (SELECT + ROLLBACK))
             .round_trips(OPEN + DECLARE + BIND)

@@ -2,7 +2,7 @@
 //!
 //! A consumer would be as quick, but its cancel can cross deliveries, which costs them their place
 //! and can count as a failure. Nothing tells the size of a message before it comes, so the sizes of
-//! the last ones decide how many gets follow.
+//! the last ones decide how many gets are under way.
 
 use std::collections::VecDeque;
 use std::future::{poll_fn, ready};
@@ -16,7 +16,8 @@ use crate::boxed::Boxed;
 use crate::client::consume::saved_copy;
 use crate::error::Error;
 
-/// The most messages of a round. If large messages follow small ones, so many arrive at once.
+/// The most messages of a round, and the most gets that are under way. If large messages follow
+/// small ones, so many of them arrive.
 const ROUND_MESSAGES: usize = 32;
 
 /// On a slow link, the replies to other calls wait behind the messages that are under way.
@@ -25,14 +26,13 @@ const BYTES_UNDER_WAY: usize = 512 << 10;
 pub(super) struct Supply<'c> {
     channel: &'c Channel,
     queue: ShortStr<'static>,
-    /// The gets that were sent, and whose messages are not taken yet.
     gets: VecDeque<Boxed<'c, Result<Option<Got>, Error>>>,
-    /// The sizes of the messages of the round.
-    sizes: Vec<usize>,
-    /// The size of the largest message in the round before.
-    largest_before: usize,
-    /// How many more replies the round takes.
-    room: usize,
+    /// The messages of the last round that the replay has not taken yet.
+    pub(super) arrived: VecDeque<Got>,
+    /// The rounds grow from one message, so that an early failure touches few.
+    round_len: usize,
+    /// The size of the largest message in the last round.
+    largest: usize,
 }
 
 impl<'c> Supply<'c> {
@@ -41,52 +41,58 @@ impl<'c> Supply<'c> {
             channel,
             queue,
             gets: VecDeque::new(),
-            sizes: Vec::new(),
-            largest_before: 0,
-            room: 0,
+            arrived: VecDeque::new(),
+            round_len: 1,
+            largest: 0,
         }
     }
 
-    /// Begins a round, for at most `left` messages.
-    pub(super) fn begin_round(&mut self, left: u64) {
-        self.room = self.next_round_len(left);
-        self.largest_before = self.largest();
-        self.sizes.clear();
-    }
+    /// Waits for the messages of a round, and begins to ask for those of the next. Both together
+    /// are at most `left`.
+    pub(super) async fn fetch_round(&mut self, left: u64) -> Result<(), Error> {
+        let left = usize::try_from(left).unwrap_or(usize::MAX);
+        let largest_before = std::mem::take(&mut self.largest);
+        let mut bytes = 0;
+        while self.arrived.len() < self.round_len && bytes < ROUND_BYTES {
+            let fitting = BYTES_UNDER_WAY / self.largest.max(largest_before).max(1);
+            let wanted = left.saturating_sub(self.arrived.len());
+            self.send_gets(fitting.clamp(1, self.round_len).min(wanted))
+                .await;
 
-    /// Returns `None` at the end of the round, or of the queue.
-    pub(super) async fn next_of_round(&mut self) -> Result<Option<Got>, Error> {
-        if self.room == 0 || self.is_round_full() {
-            return Ok(None);
+            let Some(got) = self.receive().await? else {
+                break;
+            };
+            bytes += got.delivery.size();
+            self.largest = self.largest.max(got.delivery.size());
+            self.arrived.push_back(got);
         }
-        self.send_gets(self.room).await;
-        self.room -= 1;
-
-        let got = self.receive().await?;
-        self.sizes
-            .extend(got.as_ref().map(|got| got.delivery.size()));
-        Ok(got)
+        self.round_len = (2 * self.arrived.len()).clamp(1, ROUND_MESSAGES);
+        Ok(())
     }
 
-    /// Asks for the next round while the last one is moved, unless that one has ended early.
-    pub(super) async fn ask_ahead(&mut self, left: u64) {
-        if self.room == 0 && !self.is_round_full() {
-            self.send_gets(self.next_round_len(left)).await;
-        }
-    }
-
-    /// Returns the messages that no round has taken. A requeue might drop one of them.
+    /// Returns the messages that the replay has not taken. A requeue might drop one of them.
     pub(super) async fn finish(mut self) -> Vec<Delivery> {
-        let mut rest = Vec::new();
         while !self.gets.is_empty() {
             // After an error, the close of the channel puts the message back.
-            if let Ok(Some(got)) = self.receive().await {
-                rest.push(got.delivery);
-            }
+            let got = self.receive().await;
+            self.arrived.extend(got.ok().flatten());
         }
-        rest
+        self.arrived.into_iter().map(|got| got.delivery).collect()
     }
 
+    /// Sends gets until so many are under way.
+    async fn send_gets(&mut self, count: usize) {
+        while self.gets.len() < count {
+            let mut get: Boxed<'c, _> = Box::pin(self.channel.get(self.queue.clone()));
+            // The first poll sends the get.
+            if let Poll::Ready(got) = poll_fn(|cx| Poll::Ready(get.as_mut().poll(cx))).await {
+                get = Box::pin(ready(got));
+            }
+            self.gets.push_back(get);
+        }
+    }
+
+    /// Returns `None` if the queue was empty, or no get is under way.
     async fn receive(&mut self) -> Result<Option<Got>, Error> {
         let Some(get) = self.gets.pop_front() else {
             return Ok(None);
@@ -96,33 +102,5 @@ impl<'c> Supply<'c> {
             saved_copy::restore_route(got.delivery.message_mut(), &self.queue);
         }
         Ok(got)
-    }
-
-    fn is_round_full(&self) -> bool {
-        self.sizes.iter().sum::<usize>() >= ROUND_BYTES
-    }
-
-    fn largest(&self) -> usize {
-        self.sizes.iter().copied().max().unwrap_or(0)
-    }
-
-    /// The rounds grow from one message, so that an early failure touches few.
-    fn next_round_len(&self, left: u64) -> usize {
-        let len = (2 * self.sizes.len()).clamp(1, ROUND_MESSAGES);
-        len.min(left.try_into().unwrap_or(usize::MAX))
-    }
-
-    /// Sends gets until `most` are under way, or fewer if the last messages were large.
-    async fn send_gets(&mut self, most: usize) {
-        let largest = self.largest().max(self.largest_before).max(1);
-        let wanted = (BYTES_UNDER_WAY / largest).max(1).min(most);
-        while self.gets.len() < wanted {
-            let mut get: Boxed<'c, _> = Box::pin(self.channel.get(self.queue.clone()));
-            // The first poll sends the get.
-            if let Poll::Ready(got) = poll_fn(|cx| Poll::Ready(get.as_mut().poll(cx))).await {
-                get = Box::pin(ready(got));
-            }
-            self.gets.push_back(get);
-        }
     }
 }
