@@ -23,12 +23,6 @@ fn fire_and_forget_goes_on_after_a_binding_was_not_restored() {
     fails_with(900_050, &["before its binding"]);
 }
 
-/// The client gives up that consumer, and sends `MessagesLost`.
-#[test]
-fn a_no_ack_consume_that_times_out_loses_messages() {
-    fails_with(904_577, &[" is lost: "]);
-}
-
 /// The spare connection closes with the main one. The client sends `MessagesLost`.
 #[test]
 fn the_close_of_the_spare_connection_takes_messages_to_their_delivery_limit() {

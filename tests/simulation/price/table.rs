@@ -93,9 +93,10 @@ pub(super) fn rows() -> Vec<Row> {
             .sends(CONSUMER)
             .sends("20 basic.ack")
             .peak_channels(2),
+        // A consumer without acks takes no idle channel.
         row!(client::subscribe_to_a_topic)
-            .round_trips(DECLARE + BIND + CONSUME + CONFIRM + CANCEL)
-            .sends("exchange.declare, queue.declare, queue.bind")
+            .round_trips(DECLARE + BIND + SUBSCRIBE + CONFIRM + CANCEL)
+            .sends("channel.open, exchange.declare, queue.declare, queue.bind")
             .sends(PUBLISHER)
             .sends("channel.open, basic.consume, basic.cancel, basic.publish")
             .peak_channels(2),

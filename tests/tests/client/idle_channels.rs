@@ -80,19 +80,28 @@ async fn polling_many_queues_leaves_one_channel_open() {
 }
 
 #[tokio::test]
-async fn a_deletion_is_not_left_on_a_silent_link() {
-    let (broker, _) = stage().await;
-    let proxy = Proxy::start(broker.address()).await;
-    let client = connect(options(proxy.address())).await;
-    assert_eq!(client.queue_length("work").await.unwrap(), 0);
+async fn a_call_that_cannot_be_undone_is_not_left_on_a_silent_link() {
+    for deletes in [true, false] {
+        let (broker, _) = stage().await;
+        broker.queue("work").put("tea");
+        let proxy = Proxy::start(broker.address()).await;
+        let client = connect(options(proxy.address())).await;
+        assert_eq!(client.queue_length("work").await.unwrap(), 1);
 
-    proxy.link(0).await.to_client().hold();
-    let work = Topology::new().queue(QueueDeclare::new("work"));
-    let sent = until("a request", || {
-        proxy.count(MethodId::CHANNEL_OPEN) == 2 || !broker.queue("work").exists()
-    });
-    tokio::select! {
-        _ = client.delete(work) => panic!("the link is silent"),
-        () = sent => assert!(broker.queue("work").exists()),
+        proxy.link(0).await.to_client().hold();
+        let call = async {
+            let work = Topology::new().queue(QueueDeclare::new("work"));
+            match deletes {
+                true => drop(client.delete(work).await),
+                false => drop(client.consume(Consume::new("work").no_ack()).await),
+            }
+        };
+        let sent = until("a request", || {
+            proxy.count(MethodId::CHANNEL_OPEN) == 2 || broker.queue("work").ready() == 0
+        });
+        tokio::select! {
+            () = call => panic!("the link is silent"),
+            () = sent => assert_eq!(broker.queue("work").ready(), 1),
+        }
     }
 }
