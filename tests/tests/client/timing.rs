@@ -273,3 +273,13 @@ async fn an_unread_message_is_requeued_between_the_cancel_and_the_close() {
     assert!(peer.expect::<basic::Nack>(channel).await.requeue);
     peer.accept_channel_close(channel).await;
 }
+
+/// The broker may have begun to deliver.
+#[tokio::test(start_paused = true)]
+async fn a_no_ack_consume_that_times_out_reports_a_loss() {
+    let (client, mut peer, _servers) = connected().await;
+    let consume = client.consume(Consume::new("work").no_ack());
+    let (consumed, _) = tokio::join!(consume, peer.open_channel());
+    assert!(consumed.is_err());
+    assert_eq!(client.metrics().losses, 1);
+}
