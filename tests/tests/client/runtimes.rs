@@ -166,7 +166,9 @@ fn all_parts_tell_that_the_runtime_of_the_client_has_ended() {
 
 #[test]
 fn a_batch_gets_each_message_back_when_the_runtime_of_the_client_ends() {
-    let (own, other, brokers) = (running(), resting(), running());
+    let own = running();
+    let other = resting();
+    let brokers = running();
     let broker = brokers.block_on(restartable());
     assert!(broker.queue("work").declare());
     let client = own.block_on(connect(options(broker.address())));

@@ -15,6 +15,8 @@ pub(super) async fn before<F: Future>(until: Instant, mut step: Pin<&mut F>) -> 
     }
 }
 
-pub(super) fn poll_once<F: Future>(mut step: Pin<&mut F>) -> impl Future<Output = Poll<F::Output>> {
+pub(in crate::client) fn poll_once<F: Future>(
+    mut step: Pin<&mut F>,
+) -> impl Future<Output = Poll<F::Output>> {
     poll_fn(move |cx| Poll::Ready(step.as_mut().poll(cx)))
 }

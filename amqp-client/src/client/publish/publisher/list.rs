@@ -55,7 +55,8 @@ pub(super) struct Lent {
 
 impl Common {
     fn entry(&self, number: u64, publication: Publication, origin: IdOrigin) -> Entry {
-        let (client, options) = (&self.client, &self.options);
+        let client = &self.client;
+        let options = &self.options;
         let publish = Publish::new(client, options, number, publication, origin, self.began);
         Entry {
             publish: Entrusted::new(publish, self.mailbox.clone()),

@@ -114,7 +114,10 @@ impl GetChannel {
 
 impl Drop for GetChannel {
     fn drop(&mut self) {
-        let (Some(pool), Some(channel)) = (self.pool.upgrade(), self.slot.opened()) else {
+        let Some(pool) = self.pool.upgrade() else {
+            return;
+        };
+        let Some(channel) = self.slot.opened() else {
             return;
         };
         match channel.is_at_rest() {

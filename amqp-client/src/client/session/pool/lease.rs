@@ -91,7 +91,8 @@ impl Pool {
         options: &ConfirmOptions,
         stream: Option<StreamId>,
     ) -> bool {
-        let fits = |idle: &Idle| matches!(idle, Idle::Confirms(usage, _) if usage.stream == stream && usage.options == *options);
+        let is_wanted = |usage: &Usage| usage.stream == stream && usage.options == *options;
+        let fits = |idle: &Idle| matches!(idle, Idle::Confirms(usage, _) if is_wanted(usage));
         self.publishing_channels() >= SOFT_CHANNEL_LIMIT
             && !self.waiters().has_any()
             && !self.idle.has(fits)

@@ -5,7 +5,8 @@
 //! the last ones decide how many gets are under way.
 
 use std::collections::VecDeque;
-use std::future::{poll_fn, ready};
+use std::future::ready;
+use std::pin::Pin;
 use std::task::Poll;
 
 use amqp_codec::ShortStr;
@@ -14,6 +15,7 @@ use super::ROUND_BYTES;
 use crate::api::{Channel, Delivery, Got};
 use crate::boxed::Boxed;
 use crate::client::consume::saved_copy;
+use crate::client::publish::deadline::poll_once;
 use crate::error::Error;
 
 /// The most messages of a round, and the most gets that are under way. If large messages follow
@@ -85,7 +87,7 @@ impl<'c> Supply<'c> {
         while self.gets.len() < count {
             let mut get: Boxed<'c, _> = Box::pin(self.channel.get(self.queue.clone()));
             // The first poll sends the get.
-            if let Poll::Ready(got) = poll_fn(|cx| Poll::Ready(get.as_mut().poll(cx))).await {
+            if let Poll::Ready(got) = poll_once(Pin::new(&mut get)).await {
                 get = Box::pin(ready(got));
             }
             self.gets.push_back(get);
