@@ -42,6 +42,8 @@ pub struct Message {
     body: Bytes,
     properties: PropertyBuf,
     mandatory: bool,
+    /// Whether the headers are those of a proxy's client, which may include [`RETURN_NUMBER`].
+    may_have_return_number: bool,
     invalid: Option<Property>,
 }
 
@@ -67,6 +69,7 @@ impl Message {
             body: body.into(),
             properties: PropertyBuf::new(),
             mandatory: false,
+            may_have_return_number: false,
             invalid: None,
         }
     }
@@ -75,16 +78,47 @@ impl Message {
     /// if the headers are malformed or contain an infinite float or NaN. Other values are sent unchecked, even if a
     /// broker would refuse them.
     pub fn with_properties(body: impl Into<Bytes>, properties: &Properties<'_>) -> Self {
-        let message = Message::new(body);
-        match PropertyBuf::try_from(properties) {
-            Ok(properties) => message.replace_properties(properties),
-            Err(_) => message.mark_invalid(Property::Headers),
-        }
+        let mut message = Message::verbatim(body.into(), properties);
+        message.remove_return_number();
+        message
     }
 
     fn replace_properties(mut self, properties: PropertyBuf) -> Self {
         self.properties = properties;
+        self.remove_return_number();
+        self.check_headers()
+    }
+
+    /// Like [`with_properties`](Self::with_properties), but keeps [`RETURN_NUMBER`].
+    pub(crate) fn verbatim(body: Bytes, properties: &Properties<'_>) -> Self {
+        let mut message = Message::new(body);
+        match PropertyBuf::try_from(properties) {
+            Ok(properties) => message.properties = properties,
+            Err(_) => return message.mark_invalid(Property::Headers),
+        }
+        message.may_have_return_number = properties.headers.is_some();
+        message.check_headers()
+    }
+
+    /// The [`RETURN_NUMBER`] that another client has given the message.
+    pub(crate) fn return_number(&self) -> Option<u64> {
+        if !self.may_have_return_number {
+            return None;
+        }
+        as_return_number(&self.headers_checked().ok()??.get(RETURN_NUMBER)?)
+    }
+
+    #[inline]
+    pub(crate) fn may_have_return_number(&self) -> bool {
+        self.may_have_return_number
+    }
+
+    pub(crate) fn remove_return_number(&mut self) {
         self.properties.remove_header(RETURN_NUMBER.as_bytes());
+        self.may_have_return_number = false;
+    }
+
+    fn check_headers(self) -> Self {
         let headers = self.headers_checked();
         // RabbitMQ closes the connection if a header contains an infinite float or NaN.
         match headers.map(|headers| headers.is_some_and(|all| all.has_non_finite())) {
@@ -325,6 +359,12 @@ fn owned(text: &[u8]) -> Result<ShortStr<'static>, TooLong> {
     ShortStr::try_from(text).map(ShortStr::into_owned)
 }
 
+/// Reads the value of [`RETURN_NUMBER`].
+pub(crate) fn as_return_number(value: &Value<'_>) -> Option<u64> {
+    // RobustMQ turns every header into text.
+    value.as_u64().or_else(|| value.as_str()?.parse().ok())
+}
+
 const CC: ShortStr<'static> = ShortStr::from_static("CC");
 const BCC: ShortStr<'static> = ShortStr::from_static("BCC");
 
@@ -458,6 +498,14 @@ impl Unsent {
         self.publication
             .as_ref()
             .expect("the publication must not be used after `take`")
+    }
+
+    /// Makes way for the channel's own [`RETURN_NUMBER`].
+    #[cold]
+    pub(crate) fn remove_return_number(&mut self) {
+        if let Some(publication) = &mut self.publication {
+            publication.message.remove_return_number();
+        }
     }
 
     #[cfg(feature = "opentelemetry")]

@@ -167,7 +167,7 @@ impl Consume {
     /// a delivery stays unsettled until the channel closes, and the first such drop on each channel is logged.
     ///
     /// Avoid this option if you use [`Delivery::ack_multiple`], because a delivery that is dropped before that call is
-    /// requeued.
+    /// requeued. On a [`TxChannel`](crate::TxChannel), the requeue waits for the next commit.
     ///
     /// A stream's messages are not requeued. A `Channel` can take any message with the header
     /// `x-stream-offset` for one, unless its connection has declared the queues with their types.
@@ -215,6 +215,10 @@ impl Consume {
 ///
 /// Dropping a `Consumer` cancels it in the background, and requeues its unread deliveries. Without acks, the unread
 /// deliveries are lost. Deliveries that the program has already read can still be settled.
+///
+/// On a [`TxChannel`](crate::TxChannel), those requeues are part of the transaction. The messages go
+/// back to their queue at the next commit, or when the channel closes. A rollback leaves them waiting
+/// for that.
 ///
 /// The stream passes over a message that is [too large](crate::error::MessageTooLarge), with a warning in the log and an
 /// [`Event::MessageTooLarge`](crate::Event::MessageTooLarge). Such a message keeps its place in the prefetch limit. The

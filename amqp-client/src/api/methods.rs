@@ -350,7 +350,8 @@ impl<M> Channel<M> {
     /// connection.
     ///
     /// # Cancel safety
-    /// Dropping the future cancels the consumer, and requeues its deliveries.
+    /// Dropping the future cancels the consumer, and requeues its deliveries. On a
+    /// [`TxChannel`](crate::TxChannel), the requeues wait for the next commit.
     ///
     /// ```no_run
     /// use amqp_client::{Channel, Consume};
@@ -380,7 +381,8 @@ impl<M> Channel<M> {
     /// The server reports 404 if the queue does not exist. With a stream, RabbitMQ closes the connection (540).
     ///
     /// # Cancel safety
-    /// If the future is dropped, the message is requeued.
+    /// If the future is dropped, the message is requeued. On a [`TxChannel`](crate::TxChannel), the
+    /// requeue waits for the next commit.
     pub async fn get<'a>(
         &self,
         queue: impl TryInto<ShortStr<'a>, Error: Into<TooLong>>,

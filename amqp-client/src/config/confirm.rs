@@ -73,8 +73,17 @@ impl ConfirmOptions {
     ///
     /// A basic.return is hard to match to its publish, because it carries no delivery tag and brokers may change the
     /// returned message. By default, the client therefore puts the publish sequence number into that header of each
-    /// mandatory message. Without the header, each mandatory publish has to wait until the previous mandatory publish
-    /// on the channel is confirmed.
+    /// mandatory message. Without the header, the client matches a return by its content, and never has
+    /// two mandatory messages in flight on a channel that look alike. The second waits until the
+    /// first is confirmed.
+    ///
+    /// - On RabbitMQ and LavinMQ, messages look alike if they have the same exchange, routing key,
+    ///   message id and body size, and agree in the first and the last 512 bytes of the body.
+    /// - On other brokers, and with [`wait_for_returns`](Self::wait_for_returns), all messages look
+    ///   alike.
+    /// - With tokio, a mandatory publish that has had to wait goes on when no other is in flight.
+    /// - If a plugin changes one of those parts, each message to which its return may belong gets
+    ///   the outcome [`Unknown`](Outcome::Unknown).
     #[must_use]
     pub fn without_return_numbers(mut self) -> Self {
         self.adds_return_number = false;

@@ -134,7 +134,7 @@ pub enum NotSent {
     /// open another channel.
     ///
     /// With `ConfirmOptions::without_return_numbers` set, a single unconfirmed mandatory publish blocks all later
-    /// mandatory publishes.
+    /// ones that look like it.
     #[error(
         "there is no room until the broker confirms publishes that timed out (count: {timed_out}): open another channel"
     )]

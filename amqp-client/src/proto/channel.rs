@@ -108,8 +108,6 @@ pub(super) struct Channel<P> {
     incoming: Assembler<DeliveryHead>,
     /// The number of body bytes that have yet to arrive for the message in `incoming`.
     missing_body_bytes: u64,
-    /// The size of the body that is arriving, if it is too large to be kept.
-    skipped_body: Option<u64>,
     /// The number of bytes that the message in `incoming` contributes to [`Bounds::assembling`].
     assembling: usize,
     consumers: Consumers,
@@ -181,7 +179,6 @@ impl<P: PublishData> Channel<P> {
             deferred: Deferred::default(),
             incoming: Assembler::new(),
             missing_body_bytes: 0,
-            skipped_body: None,
             assembling: 0,
             consumers: Consumers::default(),
             early: None,
@@ -436,13 +433,13 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) -> Option<PublishSeq> {
         self.send_acks(shared);
-        let publication = unsent.publication();
-        self.held_back.publish(publication);
         let (mut seq, mut return_number) = (None, None);
         if let Mode::Confirm(publishes) = &mut self.mode {
             seq = Some(publishes.next_seq().0);
             return_number = publishes.choose_return_number(unsent);
         }
+        let publication = unsent.publication();
+        self.held_back.publish(publication);
         let number = self.id.number;
         let start: u64 = if let Some(request) = self.request_ahead() {
             self.defer_message(request, publication, return_number, seq, shared);

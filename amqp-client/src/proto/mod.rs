@@ -123,6 +123,12 @@
 //! You can ignore the calls [for a tuned driver](Connection#for-a-tuned-driver), and with them [`Permit`],
 //! [`PublishState`], [`Challenge`] and [`Answer`].
 //!
+//! # In a proxy
+//!
+//! A proxy serves its clients with the codec's module `server`, and talks to its broker with this
+//! one. With the feature `server`, each request, reply, refusal and message passes between the two
+//! in one call. The guide's page on proxies lists those calls.
+//!
 //! # Options
 //!
 //! The connection heeds all [`ConnectOptions`](crate::ConnectOptions) but those below. [`Connection::new`] logs a
@@ -145,6 +151,8 @@ mod connection;
 mod consumers;
 mod delivery;
 mod event;
+#[cfg(feature = "server")]
+mod forward;
 mod handshake;
 mod held_back;
 mod ids;

@@ -359,6 +359,7 @@ impl<P: PublishData> ChannelView<'_, P> {
     }
 
     /// Requeues a delivery that the program has dropped. Does nothing if the delivery is already settled.
+    /// In transaction mode, the requeue takes effect with the next commit.
     ///
     /// A message from a stream is not requeued, and stays unsettled until the channel closes.
     /// RabbitMQ before 3.13 ends the connection if such a message is requeued, and a stream keeps its

@@ -1,5 +1,6 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::cmp::Ordering;
 use core::fmt;
 
 use bytes::{Buf as _, Bytes};
@@ -31,7 +32,7 @@ pub struct Assembler<M> {
 impl<M: fmt::Debug> fmt::Debug for Assembler<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (method, large_body_len) = match &self.state {
-            State::Idle => (None, 0),
+            State::Idle | State::Skipping { .. } => (None, 0),
             State::Header { method, .. } => (Some(method), 0),
             State::Body {
                 method, large_body, ..
@@ -46,7 +47,7 @@ impl<M: fmt::Debug> fmt::Debug for Assembler<M> {
 }
 
 /// The frame that the assembler expects next: a method (`Idle`), a content header or a body frame. The state `Body` is
-/// skipped if the header announces an empty body.
+/// skipped if the header announces an empty body. In the state `Skipping`, body frames are only counted.
 enum State<M> {
     Idle,
     Header {
@@ -58,6 +59,10 @@ enum State<M> {
         layout: Layout,
         size: u64,
         large_body: Vec<u8>,
+    },
+    Skipping {
+        size: u64,
+        received: u64,
     },
 }
 
@@ -147,10 +152,15 @@ impl<M> Assembler<M> {
         matches!(self.state, State::Idle)
     }
 
+    /// Whether the assembler waits for more of a body that it [skips](Self::skip).
+    pub fn is_skipping(&self) -> bool {
+        matches!(self.state, State::Skipping { .. })
+    }
+
     /// The method of the content in progress, if there is one.
     pub fn method_mut(&mut self) -> Option<&mut M> {
         match &mut self.state {
-            State::Idle => None,
+            State::Idle | State::Skipping { .. } => None,
             State::Header { method, .. } | State::Body { method, .. } => Some(method),
         }
     }
@@ -230,6 +240,51 @@ impl<M> Assembler<M> {
         Ok(None)
     }
 
+    /// Like [`header`](Self::header), but returns the content at once, with an empty body. Pass the
+    /// frames of the real body to [`body`](Self::body) as usual. It checks their lengths, keeps
+    /// nothing, and returns no content.
+    ///
+    /// # Errors
+    /// No method arrived before the header, or its class is not `basic`.
+    #[cold]
+    pub fn skip(
+        &mut self,
+        header: impl Into<Announced>,
+        payload: &[u8],
+    ) -> Result<Content<M>, ContentError> {
+        let header = header.into();
+        let empty = Announced {
+            body_size: 0,
+            ..header
+        };
+        let content = self.header(empty, payload, &Limits::UNLIMITED)?;
+
+        if let size @ 1.. = header.body_size {
+            self.state = State::Skipping { size, received: 0 };
+        }
+        content.ok_or(ContentError::UnexpectedHeader)
+    }
+
+    /// Handles a body frame for which no body is being assembled.
+    #[cold]
+    fn skip_frame(&mut self, payload: &[u8]) -> Result<(), ContentError> {
+        let State::Skipping { size, received } = self.state else {
+            return Err(ContentError::UnexpectedBody);
+        };
+        let received = received.saturating_add(payload.len() as u64);
+        self.state = match received.cmp(&size) {
+            Ordering::Less => State::Skipping { size, received },
+            Ordering::Equal => State::Idle,
+            Ordering::Greater => {
+                return Err(ContentError::BodyTooLong {
+                    size: received,
+                    announced: size,
+                });
+            }
+        };
+        Ok(())
+    }
+
     /// Handles the payload of a body frame. Returns the content if this frame completes it.
     ///
     /// To avoid a copy, pass the buffer that contains `payload` as `source`. The content shares that buffer if the
@@ -266,7 +321,7 @@ impl<M> Assembler<M> {
             ..
         } = &mut self.state
         else {
-            return Err(ContentError::UnexpectedBody);
+            return self.skip_frame(payload).map(|()| None);
         };
         let announced = *size;
         let is_small = announced <= Self::SMALL_BODY as u64;

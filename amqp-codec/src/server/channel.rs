@@ -35,6 +35,8 @@ pub(super) struct Channel<D> {
     /// The last method. If the broker closes the channel, channel.close names it.
     pub(super) method: MethodId,
     pub(super) backlog: Backlog,
+    /// The client's close, while it waits for the broker's answer.
+    pub(super) closing: Option<ChannelEnded>,
 }
 
 #[derive(Debug)]
@@ -69,6 +71,8 @@ pub(super) struct Request {
     pub(super) no_wait: bool,
     /// basic.get: the message needs no acknowledgement.
     pub(super) no_ack: bool,
+    /// basic.cancel: the consumer that ends with the answer.
+    pub(super) cancels: Option<u64>,
 }
 
 impl Request {
@@ -77,6 +81,7 @@ impl Request {
             method: method.id(),
             no_wait: method.no_wait(),
             no_ack: matches!(method, Method::BasicGet(get) if get.no_ack),
+            cancels: None,
         }
     }
 }
@@ -94,6 +99,7 @@ impl<D> Channel<D> {
             last_queue: ShortStr::EMPTY,
             method: MethodId::CHANNEL_OPEN,
             backlog: Backlog::default(),
+            closing: None,
         }
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 use std::vec::Vec;
 
 use super::feature::capabilities;
-use super::{Feature, Quirk};
+use super::{Decision, Feature, Quirk};
 use crate::connection::Tune;
 use crate::frame::{FRAME_MIN_SIZE, FRAME_OVERHEAD};
 use crate::link::handshake::ServerHandshake;
@@ -69,7 +69,8 @@ settings! {
         handshake_timeout: Duration = Duration::from_secs(10),
         /// How long a client may take to answer connection.close. Default: 30 seconds.
         close_timeout: Duration = Duration::from_secs(30),
-        /// The largest body of a message in bytes. A larger one closes its channel with 406. Default: 16 MiB.
+        /// The largest body of a message in bytes. A larger one closes its channel with 406,
+        /// unless the broker takes [`Decision::TooLarge`]. Default: 16 MiB.
         message_max: u64 = 16 << 20,
         /// The size of the incomplete messages of all channels in bytes. If they exceed it, the connection is closed
         /// with 506. Default: 256 MiB.
@@ -107,6 +108,8 @@ settings! {
         /// message in memory. At this number, the connection stops reading at the client's next
         /// get. 0 counts as 1. Default: none; 4 with [`new`](Self::new).
         get_max: Option<usize> = None,
+        /// What the broker decides in place of the connection. Default: nothing.
+        decisions: Vec<Decision> = Vec::new(),
         /// The habits of other brokers to imitate. Default: [`Quirk::AnyChannelNumber`] and
         /// [`Quirk::ConfirmsBeforeReturn`]; none with [`new`](Self::new).
         quirks: Vec<Quirk> = Vec::from([Quirk::AnyChannelNumber, Quirk::ConfirmsBeforeReturn]),
@@ -170,6 +173,10 @@ impl Config {
 
     pub(super) fn has(&self, feature: Feature) -> bool {
         self.features.contains(&feature)
+    }
+
+    pub(super) fn leaves(&self, decision: Decision) -> bool {
+        self.decisions.contains(&decision)
     }
 
     pub(super) fn imitates(&self, quirk: Quirk) -> bool {

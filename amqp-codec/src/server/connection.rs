@@ -15,7 +15,7 @@ use super::read_ahead::ReadAhead;
 use super::{ChannelEnded, ChannelId, Config, ConsumerId, Ended, Event, Quirk};
 use crate::link::handshake::ServerHandshake;
 use crate::link::{Batch, Heartbeat, Input, Outgoing};
-use crate::{MethodId, connection, frame};
+use crate::{MethodId, channel, connection, frame};
 
 mod commands;
 mod consuming;
@@ -88,10 +88,6 @@ pub struct Connection<D> {
     getting: BTreeSet<u16>,
     read_ahead: ReadAhead,
     events: VecDeque<Event<D>>,
-    /// The client's method behind each [`Event::Settled`] in `events`.
-    settling_methods: VecDeque<MethodId>,
-    /// The one behind the last that was polled.
-    settling_method: MethodId,
     stalled: Option<Stall>,
     /// A command has left work for the next poll.
     to_poll: bool,
@@ -111,6 +107,8 @@ enum Phase {
     /// The broker must accept or refuse the virtual host.
     OpenDecision,
     Running,
+    /// The broker must answer the client's connection.close.
+    CloseDecision,
     /// connection.close was sent.
     Closing,
     Ended,
@@ -188,8 +186,6 @@ impl<D> Connection<D> {
             read_ahead: ReadAhead::default(),
             polled_phase: Phase::ProtocolHeader,
             events: VecDeque::new(),
-            settling_methods: VecDeque::new(),
-            settling_method: MethodId::default(),
             stalled: None,
             to_poll: false,
             told_of_output: false,
@@ -230,9 +226,6 @@ impl<D> Connection<D> {
     fn next_event(&mut self, input: &mut Input) -> Option<Event<D>> {
         loop {
             if let Some(event) = self.events.pop_front() {
-                if matches!(event, Event::Settled { .. }) {
-                    self.settling_method = self.settling_methods.pop_front().unwrap_or_default();
-                }
                 return Some(event);
             }
             if !self.advance(input) {
@@ -289,7 +282,10 @@ impl<D> Connection<D> {
     /// before each [`poll`](Self::poll) while the broker does not read from the client for a reason of its own.
     pub fn excuse_silence(&mut self, now: Instant) {
         self.heartbeat.received(now);
-        if !matches!(self.phase, Phase::Running | Phase::Closing | Phase::Ended) {
+        if !matches!(
+            self.phase,
+            Phase::Running | Phase::CloseDecision | Phase::Closing | Phase::Ended
+        ) {
             self.deadline = now.checked_add(self.config.handshake_timeout);
         }
     }
@@ -361,43 +357,56 @@ impl<D> Connection<D> {
 
     /// Closes the channel or the connection, depending on the reply code.
     fn raise(&mut self, number: u16, method: MethodId, fault: &Fault) {
-        if number == 0 || fault.code.is_hard() || open(&mut self.channels, number).is_none() {
-            return self.close(method, fault);
-        }
-        let reply_text = fault.reply_text();
+        self.send_close(number, fault.to_close(method));
+    }
+
+    /// Sends a close on the channel, or on the connection if its code is hard.
+    fn send_close(&mut self, number: u16, close: channel::Close<'_>) {
+        let is_soft = !close.reply_code.is_hard();
+        let Some(channel) = open(&mut self.channels, number).filter(|_| is_soft) else {
+            return self.close_connection(close);
+        };
+        let has_crossed = channel.closing.is_some();
         let ended = ChannelEnded::ByServer {
-            code: fault.code,
-            text: reply_text.to_string(),
+            code: close.reply_code,
+            text: close.reply_text.to_string(),
         };
         self.end_channel(number, ended);
+
         self.channels.insert(number, Slot::Closing);
-        let close = crate::channel::Close {
-            reply_code: fault.code,
-            reply_text,
-            class_id: method.class,
-            method_id: method.method,
-        };
         self.outgoing.write(|buf| put(number, &close, buf));
+        if has_crossed {
+            self.outgoing
+                .write(|buf| put(number, &channel::CloseOk {}, buf));
+        }
+    }
+
+    /// Closes the connection, whatever the reply code.
+    fn close(&mut self, method: MethodId, fault: &Fault) {
+        self.close_connection(fault.to_close(method));
     }
 
     /// Sends connection.close and waits for its answer.
-    fn close(&mut self, method: MethodId, fault: &Fault) {
+    fn close_connection(&mut self, close: channel::Close<'_>) {
         if matches!(self.phase, Phase::Closing | Phase::Ended) {
             return;
         }
         self.end_channels();
-        let reply_text = fault.reply_text();
         self.ending.get_or_insert_with(|| Ended::ByServer {
-            code: fault.code,
-            text: reply_text.to_string(),
+            code: close.reply_code,
+            text: close.reply_text.to_string(),
         });
         let close = connection::Close {
-            reply_code: fault.code,
-            reply_text,
-            class_id: method.class,
-            method_id: method.method,
+            reply_code: close.reply_code,
+            reply_text: close.reply_text,
+            class_id: close.class_id,
+            method_id: close.method_id,
         };
         self.outgoing.write(|buf| put(0, &close, buf));
+        if self.phase == Phase::CloseDecision {
+            self.outgoing
+                .write(|buf| put(0, &connection::CloseOk {}, buf));
+        }
         self.outgoing.seal();
         self.phase = Phase::Closing;
         self.deadline = self.now.checked_add(self.config.close_timeout);

@@ -21,6 +21,7 @@ pub enum Event<D> {
     },
     /// A synchronous method that only the broker can answer: exchange.declare, delete, bind and unbind; queue.declare, bind,
     /// unbind, purge and delete; basic.get; tx.commit and rollback; connection.update-secret (on [`ChannelId::CONNECTION`]).
+    /// Each [`Decision`](super::Decision) that the broker takes adds its method.
     ///
     /// An empty queue name has been replaced by the channel's last declared queue. The channel's next frames wait until
     /// the request is answered. With [`Config::new`](super::Config::new), the connection answers
@@ -46,6 +47,9 @@ pub enum Event<D> {
         channel: ChannelId,
         /// What the client wants to happen with the messages.
         outcome: Outcome,
+        /// How the client has said so: basic.ack, nack, reject, recover or recover-async. RabbitMQ
+        /// 4.3 counts a reject against the delivery limit of a quorum queue, but not a nack.
+        method: MethodId,
         /// What the broker kept for each delivery, in the order of the deliveries.
         deliveries: Vec<D>,
     },
@@ -126,6 +130,10 @@ pub struct Publish {
     /// tx.rollback or the channel closes. With [`Config::new`](super::Config::new), such a publish
     /// comes only as a part of a [`Commit`].
     pub in_transaction: bool,
+    /// The size of a body above `message_max`, which `message` lacks. Do not store such a message:
+    /// [`reject`](super::Connection::reject) it, or fail its channel if that has no confirms.
+    /// Always `None` unless the broker takes [`Decision::TooLarge`](super::Decision::TooLarge).
+    pub too_large: Option<u64>,
 }
 
 /// All that a transaction does, from [`take_commit`](super::Connection::take_commit). The broker
@@ -146,7 +154,7 @@ pub struct Commit<D> {
 pub struct Settlement<D> {
     /// What the client wants to happen with the messages.
     pub outcome: Outcome,
-    /// The first method that it used for them: basic.ack, nack or reject.
+    /// The method that it used for them: basic.ack, nack or reject.
     pub method: MethodId,
     /// What the broker kept for each delivery, in the order of the deliveries.
     pub deliveries: Vec<D>,
@@ -229,6 +237,12 @@ impl ChannelId {
         self.address as u16
     }
 
+    /// The low 48 bits of the [id](super::Connection::accept_with_id) of the channel's connection.
+    /// It is 0 for [`CONNECTION`](Self::CONNECTION).
+    pub fn connection(self) -> u64 {
+        self.address >> u16::BITS
+    }
+
     pub(super) fn belongs_to(self, connection: u64) -> bool {
         self == Self::CONNECTION || self == Self::new(connection, self.number(), self.serial)
     }
@@ -237,7 +251,7 @@ impl ChannelId {
 impl fmt::Debug for ChannelId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ChannelId")
-            .field("connection", &(self.address >> u16::BITS))
+            .field("connection", &self.connection())
             .field("number", &self.number())
             .field("serial", &self.serial)
             .finish()

@@ -4,7 +4,7 @@ use std::borrow::ToOwned;
 use std::format;
 use std::string::{String, ToString};
 
-use crate::{ContentError, DecodeError, ReplyCode, ShortStr};
+use crate::{ContentError, DecodeError, MethodId, ReplyCode, ShortStr, channel};
 
 /// An error that closes the channel or, by its reply code, the connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,8 +21,18 @@ impl Fault {
         }
     }
 
+    /// The close that tells the client of the fault. connection.close has the same fields.
+    pub(super) fn to_close(&self, method: MethodId) -> channel::Close<'static> {
+        channel::Close {
+            reply_code: self.code,
+            reply_text: self.reply_text(),
+            class_id: method.class,
+            method_id: method.method,
+        }
+    }
+
     /// The reply text in the format of RabbitMQ: the name of the code, and the text. Three dots mark a cut.
-    pub(super) fn reply_text(&self) -> ShortStr<'static> {
+    fn reply_text(&self) -> ShortStr<'static> {
         const KEPT: usize = ShortStr::MAX_LEN - "...".len();
         let text = match self.code.name() {
             Some(name) if self.text.is_empty() => name.to_owned(),

@@ -27,6 +27,12 @@ impl Message {
         Message(content.expect("the headers of a message have less than 4 GiB"))
     }
 
+    /// Returns the same message with another exchange and routing key. Does not copy the body.
+    #[must_use]
+    pub fn with_route(&self, exchange: &ShortStr<'_>, routing_key: &ShortStr<'_>) -> Self {
+        Message::new(exchange, routing_key, &self.properties(), self.to_body())
+    }
+
     /// A received message, whose strings are exchange and routing key. The headers are checked here, so that no consumer
     /// receives malformed ones.
     pub(super) fn received(content: Content<()>, limits: &Limits) -> Result<Self, DecodeError> {
@@ -74,5 +80,13 @@ impl Message {
     /// The size in memory in bytes: names, properties and body.
     pub fn size(&self) -> usize {
         self.0.size()
+    }
+}
+
+/// Takes a content whose first two strings are the exchange and the routing key, and copies
+/// nothing. The headers are not checked.
+impl From<Content<()>> for Message {
+    fn from(content: Content<()>) -> Self {
+        Message(content)
     }
 }

@@ -1,8 +1,7 @@
 //! The server side of one connection, without I/O: handshake, channels, contents, confirms, prefetch, acknowledgements,
 //! heartbeats and closes. A broker adds queues, exchanges and the socket.
 //!
-//! A proxy must pass most methods on, and this module answers many of them itself. To write a proxy, use
-//! [`crate::link::handshake`], and start from `amqp-codec/examples/proxy.rs`.
+//! It also serves the clients of a proxy: see [In front of another broker](#in-front-of-another-broker).
 //!
 //! # A whole server
 //! Choose the [`Feature`]s that your broker has with [`Config::new`]. The others are neither
@@ -105,8 +104,8 @@
 //! A broker may also [`cancel`](Connection::cancel) a consumer, [`fail`](Connection::fail) a channel or the connection, and
 //! slow down publishers with [`block`](Connection::block) or [`stop_flow`](Connection::stop_flow).
 //!
-//! The connection answers all other methods itself: the broker never sees `channel.open`, `basic.qos`, `basic.ack`,
-//! `confirm.select` or `tx.select`. If a client breaks a rule, the connection closes the channel or itself, with the
+//! The connection answers all other methods itself, such as `channel.open`, `basic.qos` and
+//! `confirm.select`, unless the broker takes over that [`Decision`]. If a client breaks a rule, the connection closes the channel or itself, with the
 //! reply codes of RabbitMQ 4.0. Malformed frames get those of the specification.
 //!
 //! # Answering late
@@ -130,6 +129,13 @@
 //!   order, or a basic.get can miss the message that was published before it.
 //! - **Closes.** A client's close is answered without waiting for its publishes, whose confirms,
 //!   returns and errors are then not sent. Only a confirm or tx.commit-ok means "stored".
+//!
+//! # In front of another broker
+//! A proxy answers when its broker has. Give [`Decision::ALL`] to [`Config::decisions`], so that
+//! opens, closes, selects, basic.qos and basic.cancel come as requests too. Pass on a refusal with
+//! [`fail_with`](Connection::fail_with), and a return that names no publish with
+//! [`return_on`](Connection::return_on). With its feature `server`, `amqp-client` connects this
+//! module to its own state machine `proto`. `examples/gateway` is a whole proxy made of the two.
 //!
 //! # Driving a connection
 //! One task for each connection reads, polls and writes. [`Input`] is kept outside of the [`Connection`], so that a broker
@@ -173,6 +179,7 @@ mod config;
 mod confirms;
 mod connection;
 mod consumers;
+mod decision;
 mod event;
 mod fault;
 mod feature;
@@ -187,6 +194,7 @@ pub use crate::link::handshake::Negotiated;
 pub use crate::link::{Batch, Input};
 pub use config::Config;
 pub use connection::Connection;
+pub use decision::Decision;
 pub use event::{
     ChannelEnded, ChannelId, Commit, ConsumerId, Delivered, Ended, Event, Login, Outcome, Publish,
     PublishId, Redelivered, Reservation, Settlement,

@@ -14,8 +14,6 @@ pub enum Quirk {
     QosIgnoresGlobal,
     /// basic.qos also changes the prefetch of the consumers that the channel has already.
     QosChangesConsumers,
-    /// A transaction reports basic.nack and basic.reject apart, even if their outcome is the same.
-    TellsNackFromReject,
     /// Each body is sent in exactly one frame, even if it is empty or exceeds `frame_max`.
     OneBodyFrame,
     /// tx.select is answered, and has no effect. tx.commit and tx.rollback are always passed on.

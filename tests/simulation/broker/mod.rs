@@ -295,6 +295,7 @@ impl Broker {
                 channel,
                 outcome,
                 deliveries,
+                ..
             } => self.channel(channel, |channel, desk| {
                 channel.settled(outcome, deliveries, desk);
             }),

@@ -226,8 +226,8 @@ fn room_for(
 
 /// Returns the key of the first publish that can stop waiting. A message that does not fit holds up all later messages,
 /// so that small messages do not starve a large message. There is one exception. With
-/// `ConfirmOptions::without_return_numbers`, a mandatory message waits for the confirm of the previous mandatory
-/// message. Messages that are not mandatory may overtake the waiting message.
+/// `ConfirmOptions::without_return_numbers`, a mandatory message waits for the confirms of all earlier mandatory
+/// messages. Messages that are not mandatory may overtake the waiting message.
 fn next_with_room<'a>(
     conn: &mut Connection<OutcomeWaker>,
     id: ChannelId,
@@ -246,7 +246,7 @@ fn next_with_room<'a>(
     if has_to_wait(not_mandatory) {
         return None;
     }
-    // Skips the other mandatory messages, because they all wait for the same confirm.
+    // Skips the other mandatory messages, because they all wait for the same confirms.
     let (key, (need, _)) = waiting.find(|(_, (need, _))| !need.mandatory)?;
     (!has_to_wait(*need)).then_some(*key)
 }

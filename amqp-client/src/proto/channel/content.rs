@@ -3,12 +3,12 @@
 //! The bytes of a partly received message are charged to (counted against) the connection's `assembly_bytes` limit.
 
 use amqp_codec::content::{Announced, Content, Property, SmallContent};
-use amqp_codec::{ContentError, Limits, MethodId, ReplyCode, ShortStr, basic};
+use amqp_codec::{Limits, MethodId, ReplyCode, ShortStr, basic};
 use bytes::Bytes;
 
 use super::{Channel, Mode, Shared};
 use crate::error::{RequestError, Violation};
-use crate::message::{Message, Publication, RETURN_NUMBER};
+use crate::message::{Message, Publication, RETURN_NUMBER, as_return_number};
 use crate::outcome::{FollowedBy, Returned};
 use crate::proto::delivery::{Delivery, DeliveryHead, DeliveryTag, Origin, Settle, short};
 use crate::proto::event::{Event, Reply};
@@ -111,9 +111,6 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) -> Result<(), Violation> {
         let announced = Announced::decode(payload).map_err(|fault| fault.shifted(offset))?;
-        if self.skipped_body.is_some() {
-            return Err(ContentError::UnexpectedHeader.into());
-        }
         if self.must_skip(announced.body_size, shared) {
             return self.skip_from_header(announced, payload, shared);
         }
@@ -140,9 +137,6 @@ impl<P: PublishData> Channel<P> {
     ) -> Result<(), Violation> {
         if payload.is_empty() && shared.bounds.has_lenient_body_frames && self.incoming.is_idle() {
             return Ok(());
-        }
-        if let Some(announced) = self.skipped_body {
-            return self.skip_body_frame(payload.len() as u64, announced);
         }
         // The last body frame is not charged to `assembly_bytes`, because it completes the message.
         let missing_body_bytes = self.missing_body_bytes.saturating_sub(payload.len() as u64);
@@ -292,6 +286,7 @@ impl<P: PublishData> Channel<P> {
         shared: &mut Shared<P>,
     ) {
         let mut number = None;
+        let mut has_own_number = false;
         if let Mode::Confirm(publishes) = &mut self.mode {
             let incoming = IncomingReturn {
                 code,
@@ -302,13 +297,17 @@ impl<P: PublishData> Channel<P> {
                 body: content.body(),
                 next_seq,
             };
+            has_own_number = publishes.adds_return_numbers();
             number = match publishes.recv_return(incoming, &mut shared.report(self.id)) {
                 ReturnOf::Open => return,
                 ReturnOf::Settled(seq) => Some(seq.0),
                 ReturnOf::Unknown => None,
             };
         }
-        let returned = unclaimed_return(code, number, content);
+        let mut returned = unclaimed_return(code, number, content);
+        if has_own_number {
+            returned.publication.message.remove_return_number();
+        }
         let unclaimed = match &mut self.mode {
             Mode::Tx(transaction) => transaction.returned(returned),
             Mode::Plain | Mode::Selecting(_) | Mode::Confirm(_) => Some(returned),
@@ -332,8 +331,7 @@ fn return_number(content: &Content<DeliveryHead>, limits: &Limits) -> Option<u64
     let number = content
         .raw_properties()
         .header(RETURN_NUMBER.as_bytes(), limits)?;
-    // RobustMQ turns every header into text.
-    number.as_u64().or_else(|| number.as_str()?.parse().ok())
+    as_return_number(&number)
 }
 
 /// Builds the [`Returned`] for a basic.return that matches no publish in flight. The result contains the message as the
@@ -345,7 +343,7 @@ fn unclaimed_return(
 ) -> Returned {
     let owned = |index| short(content.string(index)).into_owned();
     let (exchange, routing_key, text) = (owned(0), owned(1), owned(2));
-    let message = Message::with_properties(content.to_body(), &content.properties()).mandatory();
+    let message = Message::verbatim(content.to_body(), &content.properties()).mandatory();
     Returned {
         code,
         text,

@@ -50,7 +50,7 @@ impl<P: PublishData> ChannelView<'_, P> {
     ) -> Result<Option<PublishSeq>, NotSent> {
         let publication: &Publication = unsent.publication();
         self.check_publication(publication)?;
-        self.room_for(RoomNeeded::from(&publication.message))?;
+        self.room((&publication.message).into(), Some(publication))?;
         Ok(self.channel.publish(unsent, data(), self.shared))
     }
 
@@ -119,14 +119,20 @@ impl<P: PublishData> ChannelView<'_, P> {
     }
 
     /// Checks whether flow control, the in-flight limits and the outgoing buffer allow a publish now. `need` has the
-    /// body length and the mandatory flag of the message.
+    /// body length and the mandatory flag of the message. Without return numbers, the answer for a
+    /// mandatory message assumes that it looks like each one in flight.
     ///
     /// # Errors
     /// If [`NotSent::is_temporary`] is true for the error, the caller can try again later. Any other error means that
     /// the connection is closing.
+    #[inline]
+    pub fn room_for(&self, need: RoomNeeded) -> Result<(), NotSent> {
+        self.room(need, None)
+    }
+
     // Without `always`, each publish takes 30 more instructions.
     #[inline(always)]
-    pub fn room_for(&self, need: RoomNeeded) -> Result<(), NotSent> {
+    fn room(&self, need: RoomNeeded, next: Option<&Publication>) -> Result<(), NotSent> {
         match self.refusal {
             Refusal::None => {}
             Refusal::Blocked => return Err(NotSent::Blocked),
@@ -135,7 +141,7 @@ impl<P: PublishData> ChannelView<'_, P> {
             }
         }
         let room_in_channel = if let Mode::Confirm(publishes) = &self.channel.mode {
-            publishes.has_room(need)
+            publishes.has_room(need, next)
         } else {
             self.channel.can_publish_without_confirms()
         };
@@ -146,7 +152,7 @@ impl<P: PublishData> ChannelView<'_, P> {
             || (self.channel.request_ahead().is_some()
                 && self.shared.deferred_bytes > self.shared.bounds.limits.outgoing_bytes)
         {
-            return Err(channel_full_error(&self.channel.mode, need));
+            return Err(channel_full_error(&self.channel.mode, need, next));
         }
         Ok(())
     }
@@ -226,9 +232,13 @@ fn invalid_property_error(message: &Message, property: Property) -> UsageError {
 
 /// Returns the error for a message that the channel cannot accept now.
 #[cold]
-fn channel_full_error<P: PublishData>(mode: &Mode<P>, need: RoomNeeded) -> NotSent {
+fn channel_full_error<P: PublishData>(
+    mode: &Mode<P>,
+    need: RoomNeeded,
+    next: Option<&Publication>,
+) -> NotSent {
     match mode {
-        Mode::Confirm(publishes) if publishes.is_blocked_by_timeouts(need) => {
+        Mode::Confirm(publishes) if publishes.is_blocked_by_timeouts(need, next) => {
             let timed_out = publishes.timed_out();
             NotSent::Unconfirmed { timed_out }
         }

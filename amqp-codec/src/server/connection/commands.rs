@@ -35,6 +35,11 @@ impl<D> Connection<D> {
             return;
         };
         let number = channel.number();
+        match id {
+            MethodId::CHANNEL_CLOSE_OK => return self.finish_channel_close(number),
+            MethodId::CONNECTION_CLOSE_OK => return self.finish_close(),
+            _ => {}
+        }
         let Some(open) = by_id(&mut self.channels, channel) else {
             return self.outgoing.write(|buf| put_any(0, reply, buf));
         };
@@ -49,6 +54,7 @@ impl<D> Connection<D> {
         match id {
             MethodId::TX_COMMIT_OK => self.commit(channel),
             MethodId::TX_ROLLBACK_OK => open.rollback(&mut self.counts.uncommitted),
+            MethodId::BASIC_CANCEL_OK => self.finish_cancel(channel, request.cancels),
             MethodId::BASIC_CONSUME_OK => {
                 if let Some(serial) = open.consumers.accept() {
                     let consumer = ConsumerId { channel, serial };
@@ -176,6 +182,16 @@ impl<D> Connection<D> {
             },
         };
         self.raise(channel.number(), method, &Fault::new(code, text));
+    }
+
+    /// Like [`fail`](Self::fail), but sends the code, the text and the method of `close` as they
+    /// are, for example those of another broker. The code decides whether the channel or the
+    /// connection is closed.
+    pub fn fail_with<'a>(&mut self, channel: ChannelId, close: impl Into<channel::Close<'a>>) {
+        self.all_answered(channel);
+        if channel == ChannelId::CONNECTION || self.find(channel).is_some() {
+            self.send_close(channel.number(), close.into());
+        }
     }
 
     /// Ends a consumer, for example because its queue was deleted. Sends basic.cancel to clients

@@ -8,7 +8,7 @@ use super::{Connection, open};
 use crate::server::channel::{Mode, Request, Transaction};
 use crate::server::fault::Fault;
 use crate::server::unsettled::Taken;
-use crate::server::{ChannelId, ConsumerId, Event, Feature, Outcome, Quirk};
+use crate::server::{ChannelId, ConsumerId, Decision, Event, Feature, Outcome, Quirk};
 use crate::{Method, MethodId, ReplyCode, ShortStr, basic, channel};
 
 impl<D> Connection<D> {
@@ -47,6 +47,10 @@ impl<D> Connection<D> {
                 ReplyCode::NOT_IMPLEMENTED,
                 format!("prefetch_size!=0 ({size})"),
             ));
+        }
+        if self.config.leaves(Decision::Qos) {
+            self.ask(number, (*qos).into());
+            return Ok(());
         }
         channel.send(&mut self.outgoing, &basic::QosOk {});
         if qos.global && !self.config.imitates(Quirk::QosIgnoresGlobal) {
@@ -113,17 +117,23 @@ impl<D> Connection<D> {
         let Some(channel) = open(&mut self.channels, number) else {
             return;
         };
+        let id = channel.id;
         let tag = cancel.consumer_tag.as_borrowed();
         let serial: Option<u64> = channel.consumers.serial_of(tag.as_bytes());
         if !cancel.no_wait {
             let consumer_tag = tag;
             channel.send(&mut self.outgoing, &basic::CancelOk { consumer_tag });
         }
-        if let Some(serial) = serial {
-            let consumer = ConsumerId {
-                channel: channel.id,
-                serial,
-            };
+        self.finish_cancel(id, serial);
+    }
+
+    /// Ends the consumer that the client has cancelled, if that still exists.
+    pub(super) fn finish_cancel(&mut self, channel: ChannelId, serial: Option<u64>) {
+        if let Some(serial) = serial
+            && let Some(open) = self.find(channel)
+            && open.consumers.get(serial).is_some()
+        {
+            let consumer = ConsumerId { channel, serial };
             self.events.push_back(Event::Cancelled { consumer });
             self.end_consumer(consumer);
         }
@@ -159,12 +169,9 @@ impl<D> Connection<D> {
         }
         let method = channel.method;
         if let Mode::Transaction(Transaction { settled, .. }) = &mut channel.mode {
-            let is_like = |last: MethodId| {
-                last == method || !self.config.imitates(Quirk::TellsNackFromReject)
-            };
             match settled
                 .last_mut()
-                .filter(|last| last.1 == outcome && is_like(last.0))
+                .filter(|last| last.1 == outcome && last.0 == method)
             {
                 Some((.., before)) => before.extend(taken),
                 None => settled.push((method, outcome, taken)),
@@ -189,10 +196,10 @@ impl<D> Connection<D> {
         let consumers = taken.iter().filter_map(|(_, delivery)| delivery.consumer);
         let gained = channel.consumers.settled(consumers);
         let channel = channel.id;
-        self.settling_methods.push_back(method);
         self.events.push_back(Event::Settled {
             channel,
             outcome,
+            method,
             deliveries: taken.into_iter().map(|(_, it)| it.kept).collect(),
         });
         self.have_room(channel, gained);

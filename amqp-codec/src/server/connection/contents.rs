@@ -7,7 +7,7 @@ use crate::content::{Announced, SmallContent};
 use crate::server::channel::{Channel, Mode};
 use crate::server::fault::Fault;
 use crate::server::ledger::cost;
-use crate::server::{Event, Message, Publish, PublishId};
+use crate::server::{Decision, Event, Message, Publish, PublishId};
 use crate::{Content, ReplyCode, basic};
 
 impl<D> Connection<D> {
@@ -30,10 +30,8 @@ impl<D> Connection<D> {
     ) -> Result<(), Fault> {
         refuse_immediate(publish)?;
         let address = [publish.exchange.as_bytes(), publish.routing_key.as_bytes()];
-        self.published(
-            number,
-            Content::from_small(publish.mandatory, &address, rest),
-        )
+        let content = Content::from_small(publish.mandatory, &address, rest);
+        self.published(number, content, None)
     }
 
     /// Handles the header of a message. `offset` is the position of `payload` in the stream.
@@ -43,6 +41,11 @@ impl<D> Connection<D> {
             return Ok(());
         };
         let announced = Announced::decode(payload).map_err(|error| error.shifted(offset))?;
+        let size = announced.body_size;
+        if size > limits.body_max && self.config.leaves(Decision::TooLarge) {
+            let content = channel.assembler.skip(announced, payload)?;
+            return self.published(number, content, Some(size));
+        }
         let content = channel.assembler.header(announced, payload, &limits)?;
         self.assembled(number, payload.len(), content)
     }
@@ -57,8 +60,12 @@ impl<D> Connection<D> {
         let Some(channel) = open(&mut self.channels, number) else {
             return Ok(());
         };
+        let is_skipped = channel.assembler.is_skipping();
         let content = channel.assembler.body(payload, source)?;
-        self.assembled(number, payload.len(), content)
+        match is_skipped {
+            true => Ok(()),
+            false => self.assembled(number, payload.len(), content),
+        }
     }
 
     /// Counts the bytes of an incomplete message, and publishes a complete one.
@@ -74,7 +81,7 @@ impl<D> Connection<D> {
         let total = &mut self.counts.assembling;
         if let Some(content) = content {
             *total = total.saturating_sub(std::mem::take(&mut channel.assembling));
-            return self.published(number, content);
+            return self.published(number, content, None);
         }
         channel.assembling = channel.assembling.saturating_add(len);
         *total = total.saturating_add(len);
@@ -87,8 +94,13 @@ impl<D> Connection<D> {
         }
     }
 
-    /// Handles a complete message.
-    fn published(&mut self, number: u16, content: Content<bool>) -> Result<(), Fault> {
+    /// Handles a complete message, or the header of one that is too large.
+    fn published(
+        &mut self,
+        number: u16,
+        content: Content<bool>,
+        too_large: Option<u64>,
+    ) -> Result<(), Fault> {
         let limits = self.config.limits(self.frame_max());
         let Some(channel) = open(&mut self.channels, number) else {
             return Ok(());
@@ -113,6 +125,7 @@ impl<D> Connection<D> {
             message,
             mandatory,
             in_transaction,
+            too_large,
         };
         match self.config.transaction_max {
             Some(max) if in_transaction => self.keep_uncommitted(publish, max),

@@ -10,7 +10,7 @@ use super::sending::put_any;
 use super::{Connection, Phase, put};
 use crate::link::handshake::{Negotiated, ServerStep};
 use crate::link::{Input, InputFrame};
-use crate::server::{Ended, Event, Login, Quirk};
+use crate::server::{Decision, Ended, Event, Login, Quirk};
 use crate::{Frame, Method, ProtocolHeader, connection};
 
 impl<D> Connection<D> {
@@ -101,14 +101,28 @@ impl<D> Connection<D> {
 
     /// The client closes the connection. What it sent before the close stays valid.
     pub(super) fn closed_by_client(&mut self, close: &connection::Close<'_>) {
+        let is_asked =
+            self.phase == Phase::Running && self.config.leaves(Decision::ConnectionClose);
         self.end_channels();
-        self.outgoing
-            .write_even_if_sealed(|buf| put(0, &connection::CloseOk {}, buf));
-        self.outgoing.seal();
-        self.end(Ended::ByClient {
+        self.ending = Some(Ended::ByClient {
             code: close.reply_code,
             text: close.reply_text.to_string(),
         });
+        if !is_asked {
+            return self.finish_close();
+        }
+
+        self.phase = Phase::CloseDecision;
+        self.deadline = self.now.checked_add(self.config.close_timeout);
+        self.ask(0, close.clone().into());
+    }
+
+    /// Answers the client's connection.close.
+    pub(super) fn finish_close(&mut self) {
+        self.outgoing
+            .write_even_if_sealed(|buf| put(0, &connection::CloseOk {}, buf));
+        self.outgoing.seal();
+        self.finish();
     }
 }
 

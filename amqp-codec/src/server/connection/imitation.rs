@@ -24,12 +24,6 @@ impl<D> Connection<D> {
             .map_or(0, |channel| channel.unsettled.last_tag.saturating_add(1))
     }
 
-    /// The client's method behind the last [`Event::Settled`](crate::server::Event::Settled) that
-    /// [`poll`](Self::poll) has returned: basic.ack, nack, reject or recover.
-    pub fn settling_method(&self) -> MethodId {
-        self.settling_method
-    }
-
     /// Sends basic.cancel, but keeps the consumer until the client cancels it or answers. Returns false if the client
     /// would not understand.
     pub fn announce_cancel(&mut self, consumer: ConsumerId) -> bool {

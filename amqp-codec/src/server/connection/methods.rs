@@ -9,8 +9,10 @@ use crate::link::InputFrame;
 use crate::server::channel::{Channel, Mode, Request, Transaction};
 use crate::server::confirms::Confirms;
 use crate::server::fault::Fault;
-use crate::server::{ChannelEnded, ChannelId, Event, Feature, Outcome, Quirk};
-use crate::{Method, MethodId, ReplyCode, ShortStr, access, basic, channel, confirm, tx};
+use crate::server::{ChannelEnded, ChannelId, Decision, Event, Feature, Outcome, Quirk};
+use crate::{
+    Method, MethodFields, MethodId, ReplyCode, ShortStr, access, basic, channel, confirm, tx,
+};
 
 impl<D> Connection<D> {
     /// Handles a frame on channel 0.
@@ -23,16 +25,47 @@ impl<D> Connection<D> {
         };
         match method {
             Method::ConnectionClose(close) => self.closed_by_client(close),
-            Method::ConnectionUpdateSecret(_) => {
-                self.request = Some(Request::new(method));
-                self.events.push_back(Event::Request {
-                    channel: ChannelId::CONNECTION,
-                    method: method.clone().into_owned(),
-                });
-            }
+            Method::ConnectionUpdateSecret(_) => self.ask(0, method.clone()),
             method => return Err(unexpected(method)),
         }
         Ok(())
+    }
+
+    /// Passes a request to the broker. The later frames of its channel wait for the answer.
+    pub(super) fn ask(&mut self, number: u16, method: Method<'_>) {
+        let mut request = Request::new(&method);
+        let channel = match open(&mut self.channels, number) {
+            Some(channel) => {
+                if let Method::BasicCancel(cancel) = &method {
+                    request.cancels = channel.consumers.serial_of(cancel.consumer_tag.as_bytes());
+                }
+                channel.request = Some(request);
+                channel.id
+            }
+            None => {
+                self.request = Some(request);
+                ChannelId::CONNECTION
+            }
+        };
+        let method = method.into_owned();
+        self.events.push_back(Event::Request { channel, method });
+    }
+
+    /// Sends the answer to a method, unless the broker takes that decision.
+    fn answer_or_ask(
+        &mut self,
+        number: u16,
+        decision: Decision,
+        method: &Method<'_>,
+        answer: &impl MethodFields,
+    ) {
+        if self.config.leaves(decision) {
+            self.ask(number, method.clone());
+        } else if !method.no_wait()
+            && let Some(channel) = open(&mut self.channels, number)
+        {
+            channel.send(&mut self.outgoing, answer);
+        }
     }
 
     /// Handles a frame on another channel.
@@ -78,9 +111,9 @@ impl<D> Connection<D> {
             }
             None => match frame {
                 InputFrame::Method {
-                    method: Method::ChannelOpen(_),
+                    method: method @ Method::ChannelOpen(_),
                     ..
-                } => self.open_channel(number),
+                } => self.open_channel(number, method),
                 _ => Err(Fault::new(
                     ReplyCode::CHANNEL_ERROR,
                     "expected 'channel.open'",
@@ -109,7 +142,7 @@ impl<D> Connection<D> {
         }
     }
 
-    fn open_channel(&mut self, number: u16) -> Result<(), Fault> {
+    fn open_channel(&mut self, number: u16, method: &Method<'_>) -> Result<(), Fault> {
         let (count, max) = (
             self.counts.channels,
             self.handshake.negotiated().tune.channel_max,
@@ -129,10 +162,21 @@ impl<D> Connection<D> {
         }
         self.counts.channels = count.saturating_add(1);
         let serial = self.next_serial();
-        let mut channel = Channel::new(ChannelId::new(self.id, number, serial));
-        channel.send(&mut self.outgoing, &channel::OpenOk::default());
+        let channel = Channel::new(ChannelId::new(self.id, number, serial));
         self.channels.insert(number, Slot::Open(Box::new(channel)));
+        let open_ok = channel::OpenOk::default();
+        self.answer_or_ask(number, Decision::ChannelOpen, method, &open_ok);
         Ok(())
+    }
+
+    /// Answers the client's channel.close.
+    pub(super) fn finish_channel_close(&mut self, number: u16) {
+        let channel = open(&mut self.channels, number);
+        if let Some(ended) = channel.and_then(|channel| channel.closing.take()) {
+            self.end_channel(number, ended);
+            self.outgoing
+                .write(|buf| put(number, &channel::CloseOk {}, buf));
+        }
     }
 
     /// Handles a method on an open channel.
@@ -148,13 +192,14 @@ impl<D> Connection<D> {
                 ));
             }
             Method::ChannelClose(close) => {
-                let ended = ChannelEnded::ByClient {
+                channel.closing = Some(ChannelEnded::ByClient {
                     code: close.reply_code,
                     text: close.reply_text.to_string(),
-                };
-                self.end_channel(number, ended);
-                self.outgoing
-                    .write(|buf| put(number, &channel::CloseOk {}, buf));
+                });
+                match self.config.leaves(Decision::ChannelClose) {
+                    true => self.ask(number, method.clone()),
+                    false => self.finish_channel_close(number),
+                }
             }
             Method::ChannelFlow(flow) => return self.flow(number, flow),
             Method::ChannelFlowOk(_) => {}
@@ -182,6 +227,9 @@ impl<D> Connection<D> {
             }
             Method::BasicQos(qos) => return self.qos(number, qos),
             Method::BasicConsume(consume) => return self.consume(number, consume),
+            Method::BasicCancel(_) if self.config.leaves(Decision::Cancel) => {
+                self.ask(number, method.clone());
+            }
             Method::BasicCancel(cancel) => self.cancelled(number, cancel),
             // Some clients answer the server's basic.cancel, although it has `no-wait`.
             Method::BasicCancelOk(basic::CancelOk { consumer_tag }) => {
@@ -204,15 +252,18 @@ impl<D> Connection<D> {
             Method::AccessRequest(_) => {
                 channel.send(&mut self.outgoing, &access::RequestOk { ticket: 1 });
             }
-            Method::ConfirmSelect(select) => {
+            Method::ConfirmSelect(_) => {
                 match channel.mode {
                     Mode::Plain => channel.mode = Mode::Confirm(Confirms::default()),
                     Mode::Confirm(_) => {}
                     Mode::Transaction(_) => return Err(no_switch("tx", "confirm")),
                 }
-                if !select.no_wait {
-                    channel.send(&mut self.outgoing, &confirm::SelectOk {});
-                }
+                self.answer_or_ask(
+                    number,
+                    Decision::ConfirmSelect,
+                    method,
+                    &confirm::SelectOk {},
+                );
             }
             Method::TxSelect(_) if !self.config.has(Feature::Transactions) => {
                 return Err(not_implemented(method));
@@ -229,7 +280,7 @@ impl<D> Connection<D> {
                     Mode::Transaction(_) => {}
                     Mode::Confirm(_) => return Err(no_switch("confirm", "tx")),
                 }
-                channel.send(&mut self.outgoing, &tx::SelectOk {});
+                self.answer_or_ask(number, Decision::TxSelect, method, &tx::SelectOk {});
             }
             Method::TxCommit(_) | Method::TxRollback(_)
                 if !matches!(channel.mode, Mode::Transaction(_))
@@ -258,14 +309,10 @@ impl<D> Connection<D> {
             | Method::BasicGet(_) => {
                 let mut method = method.clone().into_owned();
                 name_queue(&mut method, &channel.last_queue)?;
-                channel.request = Some(Request::new(&method));
                 if method.id() == MethodId::BASIC_GET {
                     self.getting.insert(number);
                 }
-                self.events.push_back(Event::Request {
-                    channel: channel.id,
-                    method,
-                });
+                self.ask(number, method);
             }
             method => return Err(unexpected(method)),
         }

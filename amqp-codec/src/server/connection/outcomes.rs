@@ -76,6 +76,17 @@ impl<D> Connection<D> {
         *unconfirmed = unconfirmed.saturating_sub(1);
     }
 
+    /// Returns a message whose publish is not known, for example because another broker has
+    /// returned it on a channel without confirms. The confirms that were given so far go before it.
+    pub fn return_on(&mut self, channel: ChannelId, code: ReplyCode, message: &Message) {
+        let unknown = PublishId {
+            channel,
+            number: 0,
+            serial: 0,
+        };
+        self.return_message(unknown, code, message);
+    }
+
     /// Returns a message with basic.return and a code such as [`ReplyCode::NO_ROUTE`]. Confirm the publish afterwards.
     ///
     /// If it was confirmed before, the return still goes first, unless the confirm is in the output

@@ -47,7 +47,10 @@ impl<D> Connection<D> {
 
     /// Why the next frame has to wait.
     fn stall(&mut self, input: &Input, resumed: Option<(u16, Option<MethodId>)>) -> Option<Stall> {
-        if matches!(self.phase, Phase::LoginDecision | Phase::OpenDecision) {
+        if matches!(
+            self.phase,
+            Phase::LoginDecision | Phase::OpenDecision | Phase::CloseDecision
+        ) {
             return Some(Stall::Broker);
         }
         if self.outgoing.has_too_many_replies() {

@@ -126,10 +126,11 @@ impl Session {
             }
             Event::Settled {
                 outcome,
+                method,
                 deliveries,
                 ..
             } => {
-                let how = settlement(outcome, self.link.protocol().settling_method());
+                let how = settlement(outcome, method);
                 host.with(|host, now| host.settle(how, deliveries, now));
             }
             Event::Room { consumer } => {

@@ -182,7 +182,7 @@ const NODE_4_0: NodeRules = NodeRules {
 
 const NODE_4_3: NodeRules = NodeRules {
     behaves_like: Some("RabbitMQ 4.3"),
-    quirks: &[Quirk::QosEndsChannelPrefetch, Quirk::TellsNackFromReject],
+    quirks: &[Quirk::QosEndsChannelPrefetch],
     frame_min: 8192,
     refuses_deprecated: true,
     checks_imports: true,

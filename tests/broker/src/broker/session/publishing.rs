@@ -33,6 +33,7 @@ impl Session {
             message,
             mandatory,
             in_transaction,
+            ..
         } = publish;
         // RabbitMQ checks this limit before it looks at the exchange or the properties.
         if in_transaction {
