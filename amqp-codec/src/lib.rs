@@ -108,6 +108,7 @@ mod limits;
 pub mod link;
 mod log_field;
 mod method;
+mod names;
 #[cfg(feature = "observer")]
 pub mod observer;
 mod primitive;

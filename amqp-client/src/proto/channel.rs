@@ -204,6 +204,9 @@ impl<P: PublishData> Channel<P> {
     /// Lets calls follow channel.open without waiting for its reply.
     pub(super) fn use_early(&mut self, shared: &mut Shared<P>) {
         self.advance(Trigger::UseEarly, shared);
+        self.rpcs.waits_for_open_ok = !shared.broker.reads_ahead;
+        // Holds the publishes back until open-ok.
+        self.flow = shared.broker.reads_ahead;
     }
 
     /// Whether the channel is at rest, and all its settlements are in effect.

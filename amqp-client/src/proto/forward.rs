@@ -3,17 +3,27 @@
 
 use amqp_codec::{Method, MethodId, ReplyCode, basic, channel, server, tx};
 
-use super::{ChannelView, Delivery, DeliveryTag, PublishData, Reply, RequestId, Settle};
+use super::delivery::{Delivery, DeliveryTag, Settle};
+use super::event::Reply;
+use super::ids::RequestId;
+use super::publishes::PublishData;
+use super::view::ChannelView;
+use crate::config::ConfirmOptions;
 use crate::error::{Closed, Initiator, MessageTooLarge, UsageError};
 use crate::message::{Message, Publication};
-use crate::outcome::Outcome;
+use crate::outcome::{Outcome, UnknownReason};
 
 /// The connection to a client of the proxy. It keeps the broker's tag for each of its deliveries.
 type Client = server::Connection<DeliveryTag>;
 
 impl<P: PublishData> ChannelView<'_, P> {
-    /// Like [`call`](Self::call), for the method of a [`server::Event::Request`]. Clears `no_wait`,
-    /// because `server` waits for an answer even if its client does not.
+    /// Like [`call`](Self::call), for the method of a [`server::Event::Request`]. It differs in what
+    /// a proxy needs:
+    ///
+    /// - It clears `no_wait`, because `server` waits for an answer even if its client does not.
+    /// - confirm.select leaves messages [as they are](ConfirmOptions::without_return_numbers), and
+    ///   sets no timeout for confirms. That is the client's choice.
+    /// - channel.close waits for confirms, like [`close_when_settled`](Self::close_when_settled).
     ///
     /// # Errors
     /// Fails like `call`. That includes channel.open, for which a proxy calls
@@ -34,10 +44,18 @@ impl<P: PublishData> ChannelView<'_, P> {
                 }
             };
         }
+        if let Method::ChannelClose(_) = method {
+            self.close_when_settled(Some(request));
+            return Ok(());
+        }
+        if matches!(method, Method::ConfirmSelect(_)) && self.confirm_status().is_none() {
+            let options = ConfirmOptions::default().without_return_numbers();
+            return self.select_confirms(request, options.timeout(None));
+        }
         call! {
             with_no_wait: ExchangeDeclare ExchangeDelete ExchangeBind ExchangeUnbind QueueDeclare
                 QueueBind QueuePurge QueueDelete BasicConsume BasicCancel ConfirmSelect;
-            others: ChannelOpen ChannelFlow ChannelClose AccessRequest QueueUnbind BasicQos BasicGet
+            others: ChannelOpen ChannelFlow AccessRequest QueueUnbind BasicQos BasicGet
                 BasicRecover TxSelect TxCommit TxRollback
         }
     }
@@ -47,8 +65,9 @@ impl Reply {
     /// Answers the request of a client's channel with this reply of the broker. Each message in the
     /// reply passes through `edit`, which may be [`identity`](std::convert::identity).
     ///
-    /// If the client's channel has ended, nothing is sent, and the message of a basic.get stays
-    /// unsettled until the broker's channel closes.
+    /// Nothing is sent unless the channel waits for such a reply, so the proxy may make requests of
+    /// its own. If the channel has ended, the message of a basic.get stays unsettled until the
+    /// broker's channel closes.
     pub fn forward(
         self,
         client: &mut Client,
@@ -75,7 +94,11 @@ impl Reply {
                 &edit((&returned.publication).into()),
             );
         }
-        client.reply(channel, answer);
+        let is_answer = |request: MethodId| request.replies().contains(&answer.id());
+        // A commit counts as unanswered even after the end of its channel.
+        if client.awaited(channel).is_some_and(is_answer) || answer.id() == MethodId::TX_COMMIT_OK {
+            client.reply(channel, answer);
+        }
     }
 }
 
@@ -83,9 +106,9 @@ impl Outcome {
     /// Answers a client's publish with this outcome: an ack, a return and an ack, or a nack. A
     /// returned message passes through `edit`.
     ///
-    /// An [unknown](Outcome::Unknown) outcome becomes a nack, so the client may publish a duplicate.
-    /// If the outcome is unknown because the broker has closed the channel, close the client's
-    /// channel in its place, as the broker would.
+    /// If the broker has closed the channel, or has blamed this publish for closing the connection,
+    /// the client gets that close. Any other [unknown](Outcome::Unknown) outcome becomes a nack, so
+    /// the client may publish a duplicate.
     pub fn forward(
         self,
         client: &mut Client,
@@ -99,9 +122,18 @@ impl Outcome {
                 client.return_message(publish, returned.code, &message);
                 client.confirm(publish);
             }
+            Outcome::Unknown {
+                reason: UnknownReason::ChannelClosed(closed) | UnknownReason::Refused(closed),
+                ..
+            } => client.fail_with(publish.channel(), &*closed),
             Outcome::Nacked(_) | Outcome::Unknown { .. } => client.reject(publish),
         }
     }
+}
+
+pub(super) fn lost_broker() -> channel::Close<'static> {
+    let text = "CONNECTION_FORCED - the connection to the broker has failed";
+    channel::Close::new(ReplyCode::CONNECTION_FORCED, text)
 }
 
 /// For [`server::Connection::fail_with`]. The broker's refusal keeps its code, text and method. Any
@@ -109,8 +141,7 @@ impl Outcome {
 impl From<&Closed> for channel::Close<'static> {
     fn from(closed: &Closed) -> Self {
         if closed.initiator != Initiator::Server || closed.code == ReplyCode::REPLY_SUCCESS {
-            let text = "CONNECTION_FORCED - the connection to the broker has failed";
-            return channel::Close::new(ReplyCode::CONNECTION_FORCED, text);
+            return lost_broker();
         }
         let method = closed.method.unwrap_or_default();
         channel::Close {
@@ -119,6 +150,25 @@ impl From<&Closed> for channel::Close<'static> {
             class_id: method.class,
             method_id: method.method,
         }
+    }
+}
+
+impl Delivery {
+    /// Delivers the message to a client's consumer, after it has passed through `edit`. Accepts the
+    /// consumer first, because a delivery can come before the reply to its basic.consume.
+    ///
+    /// Unless the result is `Unsettled`, it has the broker's tag, which no event of the client will
+    /// return.
+    pub fn forward(
+        self,
+        client: &mut Client,
+        consumer: server::ConsumerId,
+        edit: impl FnOnce(server::Message) -> server::Message,
+    ) -> server::Delivered<DeliveryTag> {
+        let tag = self.tag();
+        let redelivered = server::Redelivered(self.redelivered());
+        client.accept_consumer(consumer);
+        client.deliver(consumer, &edit(self.into()), redelivered, tag)
     }
 }
 
@@ -139,7 +189,7 @@ impl Settle {
 /// [skipped](server::Publish::too_large).
 ///
 /// A channel that adds [`RETURN_NUMBER`](crate::RETURN_NUMBER) replaces the client's header of that
-/// name, so a proxy chooses [`without_return_numbers`](crate::ConfirmOptions::without_return_numbers).
+/// name. One that has got its confirm.select from [`ChannelView::forward`] does not.
 impl TryFrom<&server::Publish> for Publication {
     type Error = Box<MessageTooLarge>;
 

@@ -171,6 +171,15 @@ impl Config {
         }
     }
 
+    /// The settings for a proxy in front of RabbitMQ. They have RabbitMQ's features, and leave each
+    /// [`Decision`] to the proxy. `transaction_max` is `None`, so the publishes of a transaction
+    /// come one by one, for the broker to keep. The rest is as in [`new`](Self::new).
+    pub fn proxy() -> Self {
+        Config::new(DEFAULT_FEATURES)
+            .decisions(Decision::ALL.to_vec())
+            .transaction_max(None)
+    }
+
     pub(super) fn has(&self, feature: Feature) -> bool {
         self.features.contains(&feature)
     }

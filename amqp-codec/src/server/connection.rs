@@ -194,6 +194,11 @@ impl<D> Connection<D> {
         (connection, input)
     }
 
+    /// The id from [`accept_with_id`](Self::accept_with_id).
+    pub fn id(&self) -> u64 {
+        self.id
+    }
+
     /// Whether the channel, open or ended, has this connection's [id](Self::accept_with_id). Always
     /// true for [`ChannelId::CONNECTION`]. For a consumer or a publish, pass its `channel()`.
     pub fn owns(&self, channel: ChannelId) -> bool {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::vec::Vec;
 
-use super::{Config, Quirk};
+use super::{Config, Decision, Quirk};
 use crate::{ShortStr, basic};
 
 /// The consumers of a channel.
@@ -79,7 +79,10 @@ impl Consumers {
             tag,
             no_ack,
             obeys_channel_prefetch: !no_ack || waits_without_acks,
-            prefetch: self.prefetch,
+            prefetch: match config.leaves(Decision::Qos) {
+                true => 0,
+                false => self.prefetch,
+            },
             unsettled: 0,
             last_turn: 0,
             accepted: false,

@@ -25,6 +25,7 @@ pub enum Decision {
     /// tx.select, each time that the client sends it.
     TxSelect,
     /// basic.qos. The connection then applies no prefetch limit, which is left to the owner.
+    /// [`consumer_prefetch`](super::Connection::consumer_prefetch) still tells what the client wants.
     Qos,
     /// basic.cancel, also for a tag that no consumer has. The consumer takes deliveries until the
     /// answer, which [`Event::Cancelled`](super::Event::Cancelled) follows.

@@ -82,6 +82,22 @@ pub enum Event<D> {
     Closed(Ended),
 }
 
+impl<D> Event<D> {
+    /// The channel that the event is about, or [`ChannelId::CONNECTION`].
+    pub fn channel(&self) -> ChannelId {
+        match self {
+            Event::Login(_) | Event::Open { .. } | Event::Closed(_) => ChannelId::CONNECTION,
+            Event::Request { channel, .. }
+            | Event::Settled { channel, .. }
+            | Event::ChannelClosed { channel, .. } => *channel,
+            Event::Consume { consumer, .. }
+            | Event::Room { consumer }
+            | Event::Cancelled { consumer } => consumer.channel,
+            Event::Publish(publish) => publish.id.channel,
+        }
+    }
+}
+
 /// A client's credentials.
 #[derive(Clone)]
 pub struct Login {
@@ -237,12 +253,6 @@ impl ChannelId {
         self.address as u16
     }
 
-    /// The low 48 bits of the [id](super::Connection::accept_with_id) of the channel's connection.
-    /// It is 0 for [`CONNECTION`](Self::CONNECTION).
-    pub fn connection(self) -> u64 {
-        self.address >> u16::BITS
-    }
-
     pub(super) fn belongs_to(self, connection: u64) -> bool {
         self == Self::CONNECTION || self == Self::new(connection, self.number(), self.serial)
     }
@@ -251,7 +261,7 @@ impl ChannelId {
 impl fmt::Debug for ChannelId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ChannelId")
-            .field("connection", &self.connection())
+            .field("connection", &(self.address >> u16::BITS))
             .field("number", &self.number())
             .field("serial", &self.serial)
             .finish()

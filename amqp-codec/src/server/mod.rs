@@ -131,7 +131,7 @@
 //!   returns and errors are then not sent. Only a confirm or tx.commit-ok means "stored".
 //!
 //! # In front of another broker
-//! A proxy answers when its broker has. Give [`Decision::ALL`] to [`Config::decisions`], so that
+//! A proxy answers when its broker has. Start from [`Config::proxy`], with which
 //! opens, closes, selects, basic.qos and basic.cancel come as requests too. Pass on a refusal with
 //! [`fail_with`](Connection::fail_with), and a return that names no publish with
 //! [`return_on`](Connection::return_on). With its feature `server`, `amqp-client` connects this

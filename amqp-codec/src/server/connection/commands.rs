@@ -65,6 +65,15 @@ impl<D> Connection<D> {
         }
     }
 
+    /// The method of the request that the channel waits to have answered, if there is one.
+    pub fn awaited(&self, channel: ChannelId) -> Option<MethodId> {
+        let request = match channel {
+            ChannelId::CONNECTION => self.request,
+            channel => self.find(channel)?.request,
+        };
+        Some(request?.method)
+    }
+
     /// The call without which this reply would lose messages.
     fn missing_call(&self, channel: ChannelId, reply: MethodId) -> Option<&'static str> {
         match (reply, &self.find(channel)?.mode) {
@@ -232,7 +241,7 @@ impl<D> Connection<D> {
 
     /// Ends [`block`](Self::block).
     pub fn unblock(&mut self) {
-        self.to_poll = true;
+        self.to_poll |= self.blocked.is_some();
         if let Some(Blocked { told: true, .. }) = self.blocked.take()
             && self.client_has("connection.blocked")
         {

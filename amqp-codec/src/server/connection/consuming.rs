@@ -49,6 +49,9 @@ impl<D> Connection<D> {
             ));
         }
         if self.config.leaves(Decision::Qos) {
+            if !qos.global {
+                channel.consumers.prefetch = qos.prefetch_count;
+            }
             self.ask(number, (*qos).into());
             return Ok(());
         }
