@@ -26,6 +26,7 @@
 //! | use channels, confirms, transactions and delivery tags directly | [`channels`] |
 //! | write a client on a blocking socket or another runtime | [`without_tokio`] |
 //! | write a proxy or a broker | [`protocol`] |
+//! | let many clients share one connection, behind a policy | [`proxies`] |
 //! | port a program | [`from_lapin`], [`from_amqprs`] |
 //!
 //! # Files in the repository
@@ -49,7 +50,7 @@ macro_rules! pages {
 pages! {
     outbox losses retries requests running security testing tuning queues brokers symptoms
     guarantees clusters channels without_tokio protocol from_lapin from_amqprs production delays
-    batches
+    batches proxies
 }
 
 // Some programs on these pages need the feature `serde`.

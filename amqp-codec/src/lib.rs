@@ -35,7 +35,7 @@
 //!
 //! - **A proxy**: [`link::handshake`] opens the connection to each side. [`Assembler::receive`] collects the frames of a
 //!   channel, and [`content::Received::encode`] writes them again. [`Frame`] and [`Method`] display as log lines without
-//!   secrets. `examples/proxy.rs` is a whole proxy that pools channels.
+//!   secrets. To answer clients itself, or to share a connection among them, a proxy uses `server`.
 //! - **A broker**: the module `server` is the whole server side of a connection. To write that
 //!   part yourself, use the same pieces as a proxy.
 //! - **A fuzzer**: the module `conversation` generates what a client or a server sends, either valid or with one

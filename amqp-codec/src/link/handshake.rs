@@ -84,8 +84,7 @@
 //! # }
 //! ```
 //!
-//! With tokio, the loops are the same. A `Framed` with the crate's `FrameCodec` reads and writes the frames, as in
-//! `examples/proxy.rs`.
+//! With tokio, the loops are the same. A `Framed` with the crate's `FrameCodec` reads and writes the frames.
 //!
 //! A client names its virtual host only after its login was accepted. So a proxy that lets the broker check the login
 //! accepts it at first, connects to the broker at [`ServerStep::VirtualHost`], and passes on a refusal there.

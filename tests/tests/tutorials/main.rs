@@ -1,8 +1,6 @@
 //! Runs the RabbitMQ tutorials in `amqp-client/examples` on the in-memory broker and on RabbitMQ, and compares their output.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-mod proxy;
-
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -128,10 +126,11 @@ fn each_loop_to_copy_sets_tcp_nodelay() {
         "amqp-client/guide/protocol.md",
         "amqp-client/guide/without_tokio.md",
         "amqp-client/src/proto/mod.rs",
-        "amqp-codec/examples/proxy.rs",
         "amqp-codec/src/link/handshake.rs",
         "amqp-codec/src/server/mod.rs",
         "examples/durable-broker/src/client.rs",
+        "examples/gateway/src/client.rs",
+        "examples/gateway/src/socket.rs",
         "tests/broker/examples/small.rs",
     ] {
         let path = format!("{}/../{file}", env!("CARGO_MANIFEST_DIR"));

@@ -1,4 +1,4 @@
-"""Opens 200 pika connections through the proxy, 20 at a time. usage: proxy.py PORT VHOST
+"""Opens 200 pika connections through the gateway, 20 at a time. usage: pooling.py PORT
 
 Client N publishes a message that starts with N to the queue `all`, and then ends in one of five ways.
 """
@@ -10,12 +10,12 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pika
 
-PORT, VHOST = int(sys.argv[1]), sys.argv[2]
+PORT = int(sys.argv[1])
 AT_ONCE = 20
 all_connected = threading.Barrier(AT_ONCE, timeout=60)
 
 
-def connect(vhost=VHOST, user="guest", password="guest", **options):
+def connect(vhost="/", user="guest", password="guest", **options):
     credentials = pika.PlainCredentials(user, password)
     return pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", PORT, vhost, credentials, **options))
 
@@ -65,12 +65,12 @@ def client(number):
         connection.close()
 
 
-for wrong in [{"user": "other"}, {"password": "other"}, {"vhost": "/"}]:
+for wrong, code in [({"user": "a.b"}, "403"), ({"password": "other"}, "403"), ({"vhost": "other"}, "530")]:
     try:
         connect(**wrong)
-        raise AssertionError(f"the proxy accepted {wrong}")
+        raise AssertionError(f"the gateway accepted {wrong}")
     except pika.exceptions.AMQPConnectionError as error:
-        assert "403" in repr(error), repr(error)
+        assert code in repr(error), repr(error)
 
 with ThreadPoolExecutor(AT_ONCE) as threads:
     list(threads.map(client, range(200)))
