@@ -439,7 +439,7 @@ fn an_acked_publish_is_never_refused() {
 }
 
 #[test]
-fn without_numbers_one_mandatory_publish_is_in_flight_at_a_time() {
+fn without_numbers_equal_mandatory_publishes_are_in_flight_one_at_a_time() {
     let (mut session, id) = session_with(ConfirmOptions::default().without_return_numbers());
     let same = mandatory("same");
     session.publish(id, same.clone());
@@ -477,8 +477,7 @@ fn outside_confirm_mode_returns_are_events() {
     let id = session.channel();
     let sent = publication(Message::new("body").header("n", 1).mandatory());
     session.publish(id, sent.clone());
-    // The message has a number from another publisher, which the program must not see.
-    session.feed(wire().returned(1, &sent, 99));
+    session.feed(wire().returned_with(1, &sent, &sent.message.properties()));
     match &session.events()[..] {
         [Event::Returned(channel, returned)] => {
             assert_eq!((*channel, &returned.publication), (id, &sent));

@@ -15,7 +15,8 @@ use crate::connection::accounts::Kept;
 pub(super) struct Confirms {
     channel: ChannelId,
     last: u64,
-    pub(super) last_mandatory: u64,
+    /// Each mandatory publish, also if it has its outcome.
+    mandatory: BTreeMap<u64, Publication>,
     /// The publishes without an outcome.
     open: BTreeMap<u64, Open>,
     /// Those that got their outcome without a confirm. They still take room.
@@ -61,7 +62,7 @@ impl Confirms {
         Confirms {
             channel,
             last: 0,
-            last_mandatory: 0,
+            mandatory: BTreeMap::new(),
             open: BTreeMap::new(),
             late: BTreeSet::new(),
             counts: Counts::default(),
@@ -88,6 +89,14 @@ impl Confirms {
         self.open.get(&seq).is_some_and(|open| {
             open.publication.message.is_mandatory() && !matches!(open.state, State::Returned(_))
         })
+    }
+
+    /// The last mandatory publish that a client without return numbers cannot tell from this one.
+    pub(super) fn last_like(&self, setup: &Setup, publication: &Publication) -> Option<u64> {
+        let is_alike =
+            |sent: &Publication| !setup.compares_contents() || are_alike(sent, publication);
+        let (seq, _) = self.mandatory.iter().rfind(|(_, sent)| is_alike(sent))?;
+        Some(*seq)
     }
 
     /// The numbers of the open publishes for which `is_chosen` holds.
@@ -118,7 +127,7 @@ impl Confirms {
         self.check_room(&link.setup, publication)?;
         self.last += 1;
         if publication.message.is_mandatory() {
-            self.last_mandatory = self.last;
+            self.mandatory.insert(self.last, publication.clone());
         }
         let open = Open {
             publication: publication.clone(),
@@ -132,10 +141,12 @@ impl Confirms {
     }
 
     fn check_room(&self, setup: &Setup, publication: &Publication) -> Result<(), NotSent> {
-        // Without numbers, only one message at a time may be one that the broker can return.
-        let goes_alone: bool = publication.message.is_mandatory() && !setup.has_return_numbers;
+        // Without numbers, a message that the broker can return waits for one that looks like it.
+        let rival = self
+            .last_like(setup, publication)
+            .filter(|_| publication.message.is_mandatory() && !setup.has_return_numbers);
         if self.late.len() >= setup.max_in_flight
-            || goes_alone && self.late.contains(&self.last_mandatory)
+            || rival.is_some_and(|seq| self.late.contains(&seq))
         {
             return Err(NotSent::Unconfirmed {
                 timed_out: self.late.len(),
@@ -144,7 +155,7 @@ impl Confirms {
         let bytes: usize = self.bytes_in_flight();
         let is_full: bool = self.in_flight() >= setup.max_in_flight
             || bytes > 0 && bytes + publication.message.body().len() > setup.max_bytes
-            || goes_alone && self.open.contains_key(&self.last_mandatory);
+            || rival.is_some_and(|seq| self.open.contains_key(&seq));
         if is_full { Err(NotSent::Full) } else { Ok(()) }
     }
 
@@ -201,21 +212,9 @@ impl Confirms {
     /// Each publish that looks like this return becomes unknown. If no return has ever looked like
     /// a publish, the broker may change messages, and all that may be returned become unknown.
     pub(super) fn return_without_number(&mut self, link: &mut Link, returned: SeenReturn) {
-        let Publication {
-            exchange,
-            routing_key,
-            message,
-        } = &returned.publication;
-        let alike: Vec<u64> = self.select(
-            |seq,
-             Open {
-                 publication: sent, ..
-             }| {
-                self.may_be_returned(seq)
-                    && (&sent.exchange, &sent.routing_key) == (exchange, routing_key)
-                    && sent.message.body() == message.body()
-            },
-        );
+        let alike: Vec<u64> = self.select(|seq, open| {
+            self.may_be_returned(seq) && are_alike(&open.publication, &returned.publication)
+        });
         self.has_seen_alike_return |= !alike.is_empty();
         let suspects: Vec<u64> = match self.has_seen_alike_return {
             true => alike,
@@ -335,6 +334,12 @@ impl Confirms {
         ));
         assert!(!first_open.is_some_and(is_settled_through));
     }
+}
+
+/// The model's messages have no ids, and short bodies.
+fn are_alike(one: &Publication, other: &Publication) -> bool {
+    (&one.exchange, &one.routing_key) == (&other.exchange, &other.routing_key)
+        && one.message.body() == other.message.body()
 }
 
 /// The wait of `wait_for_returns`, if it began now.

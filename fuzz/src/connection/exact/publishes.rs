@@ -244,8 +244,10 @@ impl Channel {
             Mode::Transactions => may_be_late,
             Mode::Confirms => {
                 let seq: u64 = *index as u64 + 1;
+                let publication = &self.publishes.made[*index].publication;
                 (may_be_late || self.confirms.may_be_returned(seq))
-                    && (link.setup.has_return_numbers || seq == self.confirms.last_mandatory)
+                    && (link.setup.has_return_numbers
+                        || self.confirms.last_like(&link.setup, publication) == Some(seq))
             }
         };
         self.publishes.mandatory().filter(can_tell).collect()

@@ -77,6 +77,11 @@ impl Setup {
         options
     }
 
+    /// Whether a client without return numbers tells messages apart by their content.
+    pub(super) fn compares_contents(&self) -> bool {
+        !self.has_return_numbers && !self.may_return_late() && self.return_wait.is_none()
+    }
+
     /// Whether the client has to allow for a return that follows its ack or commit-ok.
     pub(super) fn may_return_late(&self) -> bool {
         self.broker == BrokerKind::Other

@@ -134,7 +134,6 @@ impl Model {
         multiple: bool,
         outcome: Outcome,
     ) -> Handled {
-        let tells_methods: bool = self.setup.imitates(Quirk::TellsNackFromReject);
         let channel: &mut Channel = self.channel(number);
         let is_all: bool = tag == 0 && multiple;
         let covers = |other: u64| is_all || other == tag || multiple && other < tag;
@@ -149,9 +148,7 @@ impl Model {
             _ => return Err(406),
         }
         let method: MethodId = channel.last_method;
-        let is_alike =
-            |last: &(Outcome, MethodId)| last.0 == outcome && (last.1 == method || !tells_methods);
-        if !channel.settlements.last().is_some_and(is_alike) {
+        if channel.settlements.last() != Some(&(outcome, method)) {
             channel.settlements.push((outcome, method));
         }
         for delivery in &mut covered {

@@ -73,7 +73,7 @@ fn with_channels(config: Config) -> Wire {
 fn has_closed(wire: &Wire) -> bool {
     wire.events
         .iter()
-        .any(|(event, _)| matches!(event, Event::Closed(_)))
+        .any(|event| matches!(event, Event::Closed(_)))
 }
 
 fn begin_message(wire: &mut Wire, channel: u16, size: usize) {
@@ -188,7 +188,7 @@ fn with_consumer(output_max: usize) -> (Wire, ConsumerId) {
         },
     );
     wire.run();
-    let Some((Event::Consume { consumer, .. }, _)) = wire.events.pop() else {
+    let Some(Event::Consume { consumer, .. }) = wire.events.pop() else {
         panic!("no consumer");
     };
     wire.connection.accept_consumer(consumer);
@@ -198,7 +198,7 @@ fn with_consumer(output_max: usize) -> (Wire, ConsumerId) {
 
 fn is_told_of_room(wire: &mut Wire) -> bool {
     wire.run();
-    matches!(wire.events[..], [(Event::Room { .. }, _)])
+    matches!(wire.events[..], [Event::Room { .. }])
 }
 
 fn deliveries(trial: Trial) {

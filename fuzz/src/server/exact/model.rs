@@ -132,9 +132,7 @@ impl Model {
             self.expect_confirms_below(number, u64::MAX);
         }
         let events = self.wire.events.drain(..);
-        let events: Vec<Seen> = events
-            .map(|(event, method)| self.ids.event(event, method))
-            .collect();
+        let events: Vec<Seen> = events.map(|event| self.ids.event(event)).collect();
         let expected: Vec<Seen> = std::mem::take(&mut self.expected_events);
         assert_eq!(sorted_events(events), sorted_events(expected));
 

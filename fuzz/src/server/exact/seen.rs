@@ -68,7 +68,7 @@ pub(super) fn by_server(code: ReplyCode) -> ChannelEnded {
 }
 
 impl Translator {
-    pub(super) fn event(&mut self, event: Event<u32>, method: MethodId) -> Seen {
+    pub(super) fn event(&mut self, event: Event<u32>) -> Seen {
         let index = |id: &ConsumerId| {
             self.consumers
                 .iter()
@@ -88,6 +88,7 @@ impl Translator {
             Event::Settled {
                 channel,
                 outcome,
+                method,
                 deliveries,
             } => Seen::Settled(channel.number(), (outcome, method, deliveries)),
             Event::Room { consumer } => Seen::Room(index(&consumer)),

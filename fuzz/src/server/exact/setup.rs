@@ -10,13 +10,12 @@ const FEATURES: [Feature; 3] = [
     Feature::Flow,
     Feature::ExchangeBindings,
 ];
-const QUIRKS: [Quirk; 6] = [
+const QUIRKS: [Quirk; 5] = [
     Quirk::AnyChannelNumber,
     Quirk::ConfirmsBeforeReturn,
     Quirk::QosEndsChannelPrefetch,
     Quirk::QosIgnoresGlobal,
     Quirk::QosChangesConsumers,
-    Quirk::TellsNackFromReject,
 ];
 
 #[derive(Debug)]

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use amqp_codec::basic::Properties;
 use amqp_codec::server::{Batch, Config, Connection, Event, Input};
-use amqp_codec::{Method, MethodId, ReplyCode, Table, basic, connection, content, short, table};
+use amqp_codec::{Method, ReplyCode, Table, basic, connection, content, short, table};
 use bytes::Buf;
 
 use crate::server::client::ServerStream;
@@ -15,8 +15,7 @@ pub(super) const FRAME_MAX: u32 = 4096;
 pub(super) struct Wire {
     pub(super) connection: Connection<u32>,
     pub(super) now: Instant,
-    /// Each event, and what `settling_method` has said after it.
-    pub(super) events: Vec<(Event<u32>, MethodId)>,
+    pub(super) events: Vec<Event<u32>>,
     pub(super) methods: Vec<(u16, Method<'static>)>,
     input: Input,
     client: ServerStream,
@@ -93,7 +92,7 @@ impl Wire {
     pub(super) fn poll(&mut self) {
         while let Some(event) = self.connection.poll(&mut self.input, self.now) {
             self.show(format_args!("{event:?}"));
-            self.events.push((event, self.connection.settling_method()));
+            self.events.push(event);
         }
     }
 

@@ -123,7 +123,7 @@ impl Model {
             Route::Routed | Route::Unroutable => mandatory(body),
         };
         let Ok(seq) = self.session.try_publish(self.channel, publication.clone()) else {
-            // Such a channel has one mandatory publish in flight at a time.
+            // On such a channel, a mandatory publish waits for one that looks like it.
             return assert_eq!(self.numbers, Numbers::NotSent);
         };
         self.session.transmit();
