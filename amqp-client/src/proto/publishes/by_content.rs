@@ -42,11 +42,17 @@ impl ByContent {
         self.last.get(&self.of_publication(publication)).copied()
     }
 
-    /// The last publish that looks like the returned message.
-    pub(super) fn find(&self, returned: &IncomingReturn<'_>) -> Option<u64> {
+    /// The last publish that looks like the returned message. If the broker returns before it acks,
+    /// a confirmed publish can only look like a return that a plugin has changed.
+    pub(super) fn find(
+        &self,
+        returned: &IncomingReturn<'_>,
+        is_in_flight: impl Fn(u64) -> bool,
+    ) -> Option<u64> {
         let id = returned.id.as_ref();
         let fingerprint = self.fingerprint(returned.route, id, returned.number, returned.body);
-        self.last.get(&fingerprint).copied()
+        let last = self.last.get(&fingerprint).copied();
+        last.filter(|seq| !self.is_comparable || is_in_flight(*seq))
     }
 
     /// Each publish that may be in flight.

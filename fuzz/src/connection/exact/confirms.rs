@@ -74,6 +74,10 @@ impl Confirms {
         self.open.len() + self.late.len()
     }
 
+    pub(super) fn is_in_flight(&self, seq: u64) -> bool {
+        self.open.contains_key(&seq) || self.late.contains(&seq)
+    }
+
     pub(super) fn has_open(&self) -> bool {
         !self.open.is_empty()
     }

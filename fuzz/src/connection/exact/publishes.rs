@@ -199,13 +199,15 @@ impl Channel {
             (message.properties.clone(), &message.body);
         let is_numbered: bool = self.mode == Mode::Confirms && link.setup.has_return_numbers;
         let loses_number: bool = is_numbered && flags % 8 >= 6;
+        let is_by_content = self.mode == Mode::Confirms && link.setup.compares_contents();
+        let is_changed = (is_numbered || is_by_content) && flags % 8 == 7 && bit(which, 3);
+        if is_changed {
+            body = b"changed";
+        }
+        let is_unknown =
+            loses_number || is_by_content && (is_changed || !self.confirms.is_in_flight(seq));
         if loses_number {
             properties.headers = None;
-            body = if flags % 8 == 7 && bit(which, 3) {
-                b"changed"
-            } else {
-                body
-            };
         } else if is_numbered && flags % 8 == 5 {
             properties.headers = Some(table! { "x-return-number" => seq.to_string() }.into());
         }
@@ -224,7 +226,7 @@ impl Channel {
         link.send_message(self.id.number, &method, &properties, body);
         let returned: SeenReturn = as_sent(method, &properties, body);
         match self.mode {
-            Mode::Confirms if loses_number => self.confirms.return_without_number(link, returned),
+            Mode::Confirms if is_unknown => self.confirms.return_without_number(link, returned),
             Mode::Confirms => self.confirms.return_of(link, seq, returned),
             Mode::Transactions if self.publishes.may_be_returned() => {
                 self.publishes.returnable.retain(|other| *other != index);
