@@ -25,6 +25,9 @@ impl<P: PublishData> ChannelView<'_, P> {
     ///   sets no timeout for confirms. That is the client's choice.
     /// - channel.close waits for confirms, like [`close_when_settled`](Self::close_when_settled).
     ///
+    /// The first confirm.select of a channel takes the default options, which add return numbers.
+    /// For other options, call [`select_confirms`](Self::select_confirms) in its place.
+    ///
     /// # Errors
     /// Fails like `call`. That includes channel.open, for which a proxy calls
     /// [`open_channel`](super::Connection::open_channel).

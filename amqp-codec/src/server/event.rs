@@ -47,8 +47,9 @@ pub enum Event<D> {
         channel: ChannelId,
         /// What the client wants to happen with the messages.
         outcome: Outcome,
-        /// How the client has said so: basic.ack, nack, reject, recover or recover-async. RabbitMQ
-        /// 4.3 counts a reject against the delivery limit of a quorum queue, but not a nack.
+        /// How the client has said so: basic.ack, nack, reject or recover, which stands for
+        /// recover-async too. RabbitMQ 4.3 counts a reject against the delivery limit of a quorum
+        /// queue, but not a nack.
         method: MethodId,
         /// What the broker kept for each delivery, in the order of the deliveries.
         deliveries: Vec<D>,
