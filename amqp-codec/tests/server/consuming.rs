@@ -260,20 +260,6 @@ fn a_header_beyond_the_clients_frame_max_is_sent_whole() {
     assert_eq!(sizes[2..], [(3, false); 2]);
 }
 
-#[test]
-#[expect(deprecated, reason = "it is tested for as long as it exists")]
-fn room_can_be_reserved_for_a_later_delivery() {
-    let mut session = Session::open();
-    session.call(1, qos(1, false), basic::QosOk {});
-    let consumer = session.consumer(1, consume("c"));
-    session.connection.reserve(consumer);
-    assert!(!session.connection.has_room(consumer, 0));
-    assert_eq!(delivered(&mut session, consumer, 1), Delivered::NoRoom(1));
-    session.connection.release(consumer);
-    assert!(matches!(session.event(), Event::Room { consumer: of } if of == consumer));
-    assert_eq!(delivered(&mut session, consumer, 1), Delivered::Unsettled);
-}
-
 /// Serves each consumer that gets room until it has none. Counts the deliveries of each.
 fn serve_in_order(session: &mut Session, consumers: &[ConsumerId], counts: &mut [u32]) {
     for event in session.events() {

@@ -157,28 +157,6 @@ impl<D> Connection<D> {
         Delivered::Unsettled
     }
 
-    /// Takes a consumer's room for a message that the broker delivers later, for example when it has read the message from
-    /// a disk. Until [`release`](Self::release), the message counts for the prefetch. Ask [`has_room`](Self::has_room)
-    /// before.
-    #[deprecated(note = "it keeps no room in the output: use `try_reserve`")]
-    pub fn reserve(&mut self, consumer: ConsumerId) {
-        if let Some(channel) = by_id(&mut self.channels, consumer.channel) {
-            channel.consumers.delivered(consumer.serial);
-        }
-    }
-
-    /// Gives back the room that [`reserve`](Self::reserve) took. Call it immediately before [`deliver`](Self::deliver), or
-    /// if the message is not delivered.
-    #[deprecated(note = "use `deliver_reserved` or `cancel_reservation`")]
-    pub fn release(&mut self, consumer: ConsumerId) {
-        if let Some(channel) = by_id(&mut self.channels, consumer.channel) {
-            let reserved = std::iter::once(consumer.serial);
-            let gained = channel.consumers.settled(reserved);
-            self.have_room(consumer.channel, gained);
-            self.to_poll = true;
-        }
-    }
-
     /// Removes a consumer with its reservations.
     pub(super) fn end_consumer(&mut self, consumer: ConsumerId) {
         if let Some(channel) = by_id(&mut self.channels, consumer.channel)

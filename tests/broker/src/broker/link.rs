@@ -14,7 +14,7 @@ use super::shared_host::SharedHost;
 use super::sync::lock;
 use super::wire::Wire;
 use crate::protocol::{
-    ChannelId, Connection, ConsumerId, Delivered, Message, PublishId, Redelivered,
+    ChannelId, Connection, ConsumerId, Delivered, Message, PublishId, Redelivered, Reservation,
 };
 
 /// A virtual host with the consumers of connections.
@@ -189,10 +189,12 @@ impl Subscriber for Remote {
                     deliver(protocol, held)
                 }
                 Some(DeliverFault::Delay(time)) => {
-                    #[expect(deprecated, reason = "delayed messages must not fill the output")]
-                    protocol.reserve(self.id);
+                    // With its size, one large message would hold up all others of the connection.
+                    let Some(room) = protocol.try_reserve(self.id, 0) else {
+                        return deliver(protocol, held);
+                    };
                     let (remote, message) = (self.clone(), message.clone());
-                    let deliver = move || remote.deliver_late(&message, redelivered, held);
+                    let deliver = move || remote.deliver_late(room, &message, redelivered, held);
                     self.link.later(time, deliver);
                     Delivered::Unsettled
                 }
@@ -229,15 +231,20 @@ impl Remote {
     }
 
     /// Delivers a message that the virtual host already counts as delivered.
-    fn deliver_late(&self, message: &Message, redelivered: bool, mut held: Held) {
+    fn deliver_late(
+        &self,
+        room: Reservation,
+        message: &Message,
+        redelivered: bool,
+        mut held: Held,
+    ) {
         held.was_delayed = true;
         let delivered = self.link.tell(|protocol| {
-            #[expect(deprecated, reason = "it belongs to `reserve`")]
-            protocol.release(self.id);
             if self.link.wire().is_ending {
+                protocol.cancel_reservation(room);
                 return Delivered::Gone(held);
             }
-            protocol.deliver(self.id, message, Redelivered(redelivered), held)
+            protocol.deliver_reserved(room, message, Redelivered(redelivered), held)
         });
         let host = self.link.host.get().and_then(Weak::upgrade);
         if let Some(host) = host {

@@ -205,7 +205,7 @@ async fn a_repeated_delivery_waits_for_the_prefetch() {
 }
 
 #[tokio::test]
-async fn a_delivery_is_delayed_once_even_if_it_finds_no_room() {
+async fn a_delivery_is_delayed_once_even_if_the_output_is_full() {
     let broker = Broker::start().await.unwrap();
     let queue = broker.queue("jobs");
     assert!(queue.declare());
@@ -218,6 +218,30 @@ async fn a_delivery_is_delayed_once_even_if_it_finds_no_room() {
         next(&mut consumer).await.ack().unwrap();
     }
     assert_eq!(fault.times_applied(), 10);
+}
+
+/// More messages are delayed than the connection keeps room for at a time.
+#[tokio::test]
+async fn thousands_of_deliveries_are_delayed_side_by_side() {
+    let broker = Broker::start().await.unwrap();
+    let queue = broker.queue("jobs");
+    assert!(queue.declare());
+    for _ in 0..5000 {
+        assert!(queue.put(vec![0; 1000]));
+    }
+    let delay = Duration::from_millis(200);
+    let fault = broker.on_deliver("jobs").delay(delay).always();
+    let channel = connect(&broker, "slow").await.open_channel().await.unwrap();
+    let consume = Consume::new("jobs").prefetch(5000);
+    let mut consumer = channel.consume(consume).await.unwrap();
+
+    next(&mut consumer).await.ack().unwrap();
+    assert!(fault.times_applied() > 4000, "{}", fault.times_applied());
+    for _ in 1..5000 {
+        next(&mut consumer).await.ack().unwrap();
+    }
+    assert_eq!(fault.times_applied(), 5000);
+    queue.wait_until_empty().await.unwrap();
 }
 
 #[tokio::test]

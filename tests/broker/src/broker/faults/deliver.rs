@@ -36,8 +36,8 @@ impl<'b> OnDeliver<'b> {
         self.with(DeliverFault::Repeat)
     }
 
-    /// The consumer gets the message after this time. Later messages may overtake it. A direct reply is lost if its
-    /// connection then has too much to write.
+    /// The consumer gets the message after this time. Later messages may overtake it. While 4,096
+    /// messages of a connection are delayed, its other deliveries wait.
     pub fn delay(self, time: Duration) -> Often<'b> {
         self.with(DeliverFault::Delay(time))
     }
