@@ -409,8 +409,8 @@ impl<D> Connection<D> {
         };
         self.outgoing.write(|buf| put(0, &close, buf));
         if self.phase == Phase::CloseDecision {
-            self.outgoing
-                .write(|buf| put(0, &connection::CloseOk {}, buf));
+            // The closes have crossed, so the client's close stands for its answer.
+            return self.finish_close();
         }
         self.outgoing.seal();
         self.phase = Phase::Closing;
