@@ -49,6 +49,7 @@ fn main() {
     a_large_body_is_copied_only_if_it_comes_in_pieces();
     scratch_space_is_kept_up_to_16_kib();
     announced_sizes_reserve_nothing();
+    a_skipped_body_allocates_nothing();
     #[cfg(feature = "observer")]
     observer::entries_bound_the_memory();
 }
@@ -300,4 +301,22 @@ fn announced_sizes_reserve_nothing() {
         result && counts.1 < 16 * deep.as_bytes().len(),
         "{counts:?}"
     );
+}
+
+fn a_skipped_body_allocates_nothing() {
+    let header = ContentHeader {
+        body_size: 1 << 30,
+        ..Default::default()
+    };
+    let mut assembler = Assembler::new();
+    assembler.start((), &[]).unwrap();
+    assert_eq!(assembler.skip(&header, &[]).unwrap().body(), b"");
+    let frame = vec![0; 1 << 20];
+    let (allocated, ()) = allocations(|| {
+        for _ in 0..1 << 10 {
+            assert!(assembler.is_skipping());
+            assert!(assembler.body(&frame, None).unwrap().is_none());
+        }
+    });
+    assert_eq!((allocated, assembler.is_idle()), ((0, 0), true));
 }

@@ -1,5 +1,5 @@
 use amqp_codec::server::{Delivered, Event, Outcome, Redelivered};
-use amqp_codec::{basic, channel};
+use amqp_codec::{Method, MethodId, basic, channel, tx};
 
 use crate::session::{Session, ack, assert_channel_closed, message, name, on};
 
@@ -130,4 +130,63 @@ fn get_and_consume_share_their_tags() {
         Event::ChannelClosed { unsettled, .. } => assert_eq!(unsettled, [1, 2, 3]),
         other => panic!("{other:?}"),
     }
+}
+
+fn requeue(delivery_tag: u64) -> basic::Reject {
+    basic::Reject {
+        delivery_tag,
+        requeue: true,
+        ..Default::default()
+    }
+}
+
+/// The method and the deliveries of each event, which must be a settlement.
+fn methods(session: &mut Session) -> Vec<(MethodId, Vec<u32>)> {
+    let method = |event| match event {
+        Event::Settled {
+            method, deliveries, ..
+        } => (method, deliveries),
+        other => panic!("{other:?}"),
+    };
+    session.events().into_iter().map(method).collect()
+}
+
+#[test]
+fn a_settlement_names_its_method() {
+    let recover = basic::Recover {
+        requeue: true,
+        ..Default::default()
+    };
+    let recover_async = basic::RecoverAsync {
+        requeue: true,
+        ..Default::default()
+    };
+    for (method, expected) in [
+        (Method::from(ack(1, false)), MethodId::BASIC_ACK),
+        (nack(1, false, true).into(), MethodId::BASIC_NACK),
+        (requeue(1).into(), MethodId::BASIC_REJECT),
+        (recover.into(), MethodId::BASIC_RECOVER),
+        (recover_async.into(), MethodId::BASIC_RECOVER),
+    ] {
+        let mut session = with_deliveries(1);
+        session.send_any(1, &method);
+        assert_eq!(methods(&mut session), [(expected, vec![1])]);
+    }
+}
+
+#[test]
+fn a_commit_keeps_nacks_and_rejects_apart() {
+    let mut session = with_deliveries(3);
+    session.call(1, tx::Select {}, tx::SelectOk {});
+    session.send(1, nack(1, false, true));
+    session.send(1, requeue(2));
+    session.send(1, requeue(3));
+    session.send(1, tx::Commit {});
+    let (channel, _) = session.requested();
+    session.connection.reply(channel, tx::CommitOk {});
+    let expected = [
+        (MethodId::BASIC_NACK, vec![1]),
+        (MethodId::BASIC_REJECT, vec![2, 3]),
+    ];
+    assert_eq!(methods(&mut session), expected);
 }

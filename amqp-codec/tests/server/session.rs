@@ -136,6 +136,13 @@ impl Session {
         frame::encode_method(channel, &method, self.input.buffer()).expect("a buffer has room");
     }
 
+    pub(crate) fn send_any(&mut self, channel: u16, method: &Method<'_>) {
+        let buffer = self.input.buffer();
+        method
+            .encode_frame(channel, buffer)
+            .expect("a buffer has room");
+    }
+
     /// Publishes to the default exchange.
     pub(crate) fn publish(&mut self, channel: u16, key: &str, body: &str) {
         let publish = basic::Publish {
@@ -294,6 +301,20 @@ impl Session {
             .iter()
             .map(|sent| sent.method.id().to_string())
             .collect()
+    }
+
+    /// The code of connection.close, which must be all that the server has sent.
+    #[track_caller]
+    pub(crate) fn close_code(&mut self) -> u16 {
+        match &self.sent()[..] {
+            [
+                Sent {
+                    method: Method::ConnectionClose(close),
+                    ..
+                },
+            ] => close.reply_code.0,
+            other => panic!("{other:?}"),
+        }
     }
 
     pub(crate) fn after(&mut self, time: Duration) {

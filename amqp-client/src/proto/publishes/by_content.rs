@@ -101,3 +101,24 @@ impl ByContent {
         hasher.finish()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::BrokerKind;
+    use crate::message::Message;
+
+    #[test]
+    fn the_map_keeps_what_is_in_flight_and_little_else() {
+        let broker = Behaviour::of(BrokerKind::LavinMq);
+        let mut by_content = ByContent::new(&ConfirmOptions::default(), broker);
+        let numbered = |seq: u64| Publication::new("", "q", Message::new(seq.to_string())).unwrap();
+        for next in 1..1000 {
+            // The first publish is never confirmed.
+            let is_in_flight = |seq| seq == 1 || seq + 1 == next;
+            by_content.insert(&numbered(next), next, 2, is_in_flight);
+            assert!(by_content.publishes().count() <= STALE_MAX + 5);
+            assert_eq!(by_content.last_like(&numbered(1)), Some(1));
+        }
+    }
+}
