@@ -4,7 +4,7 @@ use std::pin::pin;
 
 use amqp_client::codec::{MethodId, ReplyCode};
 use amqp_client::error::{CommitError, ErrorKind, Initiator, UsageError};
-use amqp_client::{Connection, Consume, FollowedBy, Message, TxChannel};
+use amqp_client::{Connection, Consume, FollowedBy, Message, QueueDeclare, TxChannel};
 use amqp_tests::proxy::{Ending, Link};
 
 use crate::broker::Broker;
@@ -19,6 +19,7 @@ on_each_broker!(
     a_refused_publish_fails_the_commit,
     a_missing_exchange_fails_the_transaction,
     acks_belong_to_the_transaction,
+    a_dropped_consumer_requeues_at_the_next_commit,
     joined_acks_cover_only_what_was_acked,
     acks_during_a_commit,
     cut_before_commit_ok,
@@ -195,6 +196,41 @@ async fn acks_belong_to_the_transaction(broker: &'static Broker) {
     tx.close().await.unwrap();
     until("it is back", async || raw.message_count(1, "q").await == 1).await;
     assert_eq!(drain(&mut raw, "q").await, ["two"]);
+    connection.close().await.unwrap();
+}
+
+async fn a_dropped_consumer_requeues_at_the_next_commit(broker: &'static Broker) {
+    let vhost = broker.vhost("tx").await;
+    let connection = connect(&vhost.uri).await;
+    declare(&connection, "q").await;
+    let mut raw = raw(broker.address(), &vhost).await;
+    let mut tx = tx_channel(&connection).await;
+    publish(&mut tx, "q", 0..3).await;
+    drop(soon("commit-ok", tx.commit()).await.unwrap());
+    let consumer = tx.consume(Consume::new("q")).await.unwrap();
+    until("all are delivered", async || {
+        raw.message_count(1, "q").await == 0
+    })
+    .await;
+
+    drop(consumer);
+    // On the same channel, a declare cannot overtake the requeues.
+    let passive = async |tx: &TxChannel| {
+        let declared = tx.queue_declare(QueueDeclare::new("q").passive()).await;
+        declared.unwrap()
+    };
+    until("it is cancelled", async || {
+        passive(&tx).await.consumer_count == 0
+    })
+    .await;
+    assert_eq!(passive(&tx).await.message_count, 0);
+    soon("rollback-ok", tx.rollback()).await.unwrap();
+    assert_eq!(passive(&tx).await.message_count, 0);
+    drop(soon("commit-ok", tx.commit()).await.unwrap());
+    until("all are back", async || {
+        raw.message_count(1, "q").await == 3
+    })
+    .await;
     connection.close().await.unwrap();
 }
 
