@@ -38,6 +38,7 @@ fn main() -> Done {
     payloads(&streams)?;
     conversations()?;
     sessions()?;
+    decisions()?;
     certificates()?;
     proxy_headers()?;
     for (name, input) in differences::all()? {
@@ -128,6 +129,33 @@ fn conversations() -> Done {
             let parts = [steps, amqp_fuzz::SEPARATOR, &[pick], &choices[..256]];
             seed(target, &format!("conversation-{pick}"), &parts)?;
         }
+    }
+    Ok(())
+}
+
+/// Sessions of `server` whose broker takes all decisions.
+fn decisions() -> Done {
+    // Each of the five themes of the model, with each of three ends of connection.close.
+    for number in 0..15 {
+        let choices = conversation::seed(number.into());
+        // Only the size of a message has a low limit.
+        let setup = [number % 5, 3, 7, 0, 194, 0, 0, 0, 0, 0];
+        let steps = &choices[..168 + 6 * usize::from(number / 5)];
+        let parts = [&b"<decide>\xff<model>"[..], &setup, steps];
+        seed("server", &format!("decide-model-{number}"), &parts)?;
+    }
+    for number in 0..4 {
+        let choices = conversation::seed(number);
+        // A `message_max` of 16 bytes, and no violation.
+        let setup = [0, 0, 0, 1, 16, 0, 0, 0, 0, 0];
+        let parts = [
+            &b"<decide>\xff"[..],
+            &setup,
+            amqp_fuzz::SEPARATOR,
+            &[u8::MAX],
+            &choices[..256],
+        ];
+        seed("server", &format!("decide-conversation-{number}"), &parts)?;
     }
     Ok(())
 }

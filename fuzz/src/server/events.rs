@@ -3,7 +3,7 @@
 use amqp_codec::server::{ConsumerId, Delivered, Event, Redelivered};
 use amqp_codec::{Method, ReplyCode, basic, connection, exchange, queue, short, tx};
 
-use super::{Session, message};
+use super::{Session, decisions, message};
 
 impl Session {
     pub(super) fn handle(&mut self, event: Event<u32>) {
@@ -18,6 +18,7 @@ impl Session {
             }
             Event::Open { .. } => self.connection.accept_open(),
             Event::Request { channel, method } => {
+                self.requested(channel, &method);
                 self.requests.push_back((channel, method));
                 if !self.answers_later {
                     self.answer(0);
@@ -39,6 +40,7 @@ impl Session {
             }
             Event::Publish(publish) => {
                 self.owed.published(&publish);
+                self.decisions.published(&publish);
                 let channel = publish.id.channel();
                 self.channels.insert(channel);
                 if publish.id.number() > 0 {
@@ -92,6 +94,9 @@ impl Session {
         let Some((channel, method)) = self.requests.remove(index) else {
             return;
         };
+        if let Some((_, answer)) = decisions::of_method(&method) {
+            return self.decide(channel, answer, which);
+        }
         if self.owed.budget.is_some() {
             self.take_commit(channel);
         }

@@ -2,6 +2,7 @@
 
 mod acts;
 mod client;
+mod decisions;
 mod events;
 mod exact;
 mod late;
@@ -16,13 +17,14 @@ use amqp_codec::basic::Properties;
 use amqp_codec::conversation::{Peer, Violation};
 use amqp_codec::observer::Side;
 use amqp_codec::server::{
-    Batch, ChannelId, Config, Connection, ConsumerId, Feature, Input, Message, PublishId,
+    Batch, ChannelId, Config, Connection, ConsumerId, Decision, Feature, Input, Message, PublishId,
 };
 use amqp_codec::{Method, ShortStr, basic, short};
 use arbitrary::Unstructured;
 use bytes::{Buf, Bytes};
 
 use self::client::ServerStream;
+use self::decisions::Decisions;
 use self::late::Owed;
 use self::steps::{Number, Setup, Step};
 use crate::conversation;
@@ -36,9 +38,11 @@ use crate::watch::Watch;
 /// If the input has a generated conversation, that client takes a turn before each step, and finishes after the last.
 ///
 /// An input that begins with `<model>` has tamer steps, whose exact results a model knows.
+/// Before either kind, `<decide>` and a byte choose the decisions that the broker takes over.
 pub fn server(data: &[u8]) {
+    let (decisions, data) = decisions::split(data);
     if let Some(steps) = data.strip_prefix(exact::PREFIX) {
-        return exact::session(steps);
+        return exact::session(steps, decisions);
     }
     let (data, conversation) = conversation::split(data, Violation::OF_CLIENTS);
     let mut u = Unstructured::new(data);
@@ -48,9 +52,9 @@ pub fn server(data: &[u8]) {
     // For whoever looks into what was found.
     let shown = std::env::var_os("FUZZ_SHOW").is_some();
     if shown {
-        eprintln!("{setup:?}");
+        eprintln!("{setup:?} {decisions:?}");
     }
-    let mut session = Session::new(&setup);
+    let mut session = Session::new(&setup, decisions);
     session.peer = conversation.map(|it| {
         Peer::client(it.choices)
             .without_queues()
@@ -104,6 +108,7 @@ struct Session {
     frame_max: u32,
     answers_later: bool,
     owed: Owed,
+    decisions: Decisions,
     never_takes_publishes: bool,
     requests: VecDeque<(ChannelId, Method<'static>)>,
     /// The publishes of each channel: false, or true once the broker has settled one.
@@ -122,7 +127,7 @@ struct Session {
 }
 
 impl Session {
-    fn new(setup: &Setup) -> Self {
+    fn new(setup: &Setup, decisions: Vec<Decision>) -> Self {
         let memory = Memory::now();
         let usual = Config::default();
         let config: Config = match setup.start.budget {
@@ -137,6 +142,7 @@ impl Session {
             .read_ahead_max(bytes),
         };
         let config = config
+            .decisions(decisions)
             .channel_max(setup.channel_max.into())
             .heartbeat(setup.heartbeat.into())
             .message_max(setup.message_max.map_or(usual.message_max, u64::from))
@@ -149,7 +155,7 @@ impl Session {
             )
             .output_max(setup.output_max.map_or(usual.output_max, usize::from));
         let now = Instant::now();
-        let (connection, input) = Connection::accept(Arc::new(config), now);
+        let (connection, input) = Connection::accept(Arc::new(config.clone()), now);
         Session {
             connection,
             input,
@@ -162,6 +168,7 @@ impl Session {
             answers_later: false,
             never_takes_publishes: setup.unconfirmed_max == Some(0),
             owed: Owed::new(setup.start.budget),
+            decisions: Decisions::new(config),
             requests: VecDeque::new(),
             publishes: BTreeMap::new(),
             returnable: Vec::new(),
@@ -209,6 +216,7 @@ impl Session {
                 assert!(!self.has_closed, "{event:?} after the end");
                 self.handle(event);
             }
+            assert!(self.has_closed || !self.decisions.is_close_overdue(self.now));
             if !self.reads {
                 return;
             }
@@ -230,7 +238,11 @@ impl Session {
             if let Some(peer) = &mut self.peer {
                 peer.handle_input(&bytes);
             }
-            assert_eq!(self.watch.see(Side::Server, &bytes), None);
+            let breach = self.watch.see(Side::Server, &bytes);
+            assert_eq!(
+                breach.filter(|breach| !self.decisions.excuses(&breach.rule)),
+                None
+            );
             let publishes = &self.publishes;
             self.client.take(&bytes, self.frame_max, |number, method| {
                 if let Method::BasicAck(ack) = method {

@@ -6,6 +6,7 @@ use amqp_codec::{Method, basic, exchange, queue, short, tx};
 use super::model::{Channel, Delivery, Model};
 use super::reading::cost;
 use super::seen::{Published, Settled};
+use crate::server::decisions::of_method;
 use crate::server::message;
 
 impl Model {
@@ -25,9 +26,12 @@ impl Model {
         else {
             return;
         };
+        if let Some((_, answer)) = of_method(&request).filter(|_| choice != u8::MAX) {
+            return self.grant(number, request, answer);
+        }
         let reply: Method<'static> = match &request {
             Method::ChannelFlow(_) => return,
-            _ if choice == u8::MAX => basic::QosOk {}.into(),
+            _ if choice == u8::MAX => basic::RecoverOk {}.into(),
             Method::BasicConsume(_) => {
                 let newest: usize = self.consumers_of(number).pop().expect("its consumer");
                 self.wire
@@ -66,7 +70,7 @@ impl Model {
         let channel: &mut Channel = self.channel(number);
         (channel.request, channel.committing) = (None, 0);
         match &reply {
-            Method::BasicQosOk(_) => return self.refuse(number, 541, reply.id()),
+            Method::BasicRecoverOk(_) => return self.refuse(number, 541, reply.id()),
             Method::TxCommitOk(_) if !channel.uncommitted.is_empty() => {
                 return self.refuse(number, 541, reply.id());
             }

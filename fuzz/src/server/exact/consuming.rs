@@ -1,7 +1,7 @@
 //! The model of consumers, their room, and the settling of deliveries.
 
 use amqp_codec::server::{Outcome, Quirk};
-use amqp_codec::{Method, MethodId, basic, channel};
+use amqp_codec::{Method, MethodId, ShortStr, basic, channel};
 
 use super::methods::Handled;
 use super::model::{Channel, Consumer, Model};
@@ -42,16 +42,12 @@ impl Model {
         Ok(())
     }
 
-    pub(super) fn cancelled(&mut self, number: u16, cancel: basic::Cancel<'static>) {
+    pub(super) fn cancelled(&mut self, number: u16, tag: &ShortStr<'_>) {
         for index in self.consumers_of(number) {
-            if self.consumers[index].tag == cancel.consumer_tag {
+            if self.consumers[index].tag == *tag {
                 self.consumers[index].has_ended = true;
                 self.expected_events.push(Seen::Cancelled(index));
             }
-        }
-        if !cancel.no_wait {
-            let consumer_tag = cancel.consumer_tag;
-            self.expect(number, basic::CancelOk { consumer_tag });
         }
     }
 

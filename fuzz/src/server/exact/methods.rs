@@ -1,7 +1,7 @@
 //! The model of what each method of the client does, and of the reply codes that refuse it.
 
-use amqp_codec::server::{ChannelEnded, Feature, Outcome, Quirk};
-use amqp_codec::{Method, MethodId, ShortStr, basic, channel, confirm, connection, tx};
+use amqp_codec::server::{Decision, Feature, Outcome, Quirk};
+use amqp_codec::{Method, MethodId, ShortStr, basic, channel, tx};
 
 use super::model::{Channel, Model, Publish};
 use super::reading::{Sent, cost};
@@ -21,9 +21,11 @@ impl Model {
         }: Sent,
     ) {
         let mut id: MethodId = method.id();
+        let is_refused =
+            size as u64 > self.setup.config.message_max && !self.setup.takes(Decision::TooLarge);
         let handled: Handled = match (self.channels.get_mut(&number), method) {
             (Some(_), Method::BasicPublish(publish)) if publish.immediate => Err(540),
-            (Some(_), Method::BasicPublish(_)) if size as u64 > self.setup.config.message_max => {
+            (Some(_), Method::BasicPublish(_)) if is_refused => {
                 // The header shows the size, and a header is no method.
                 id = MethodId::default();
                 Err(406)
@@ -32,7 +34,7 @@ impl Model {
                 channel.last_method = id;
                 self.on_channel(number, method, size)
             }
-            (None, method) => self.without_channel(number, &method),
+            (None, method) => self.without_channel(number, method),
         };
         if let Err(code) = handled {
             self.refuse(number, code, id);
@@ -40,13 +42,12 @@ impl Model {
         self.pass_on_room();
     }
 
-    fn without_channel(&mut self, number: u16, method: &Method<'_>) -> Handled {
+    fn without_channel(&mut self, number: u16, method: Method<'static>) -> Handled {
         let is_closing: bool = self.closing.contains(&number);
         match method {
             Method::ConnectionClose(_) => {
                 self.end_channels();
-                self.expect(0, connection::CloseOk {});
-                self.expected_events.push(Seen::Closed);
+                self.ask_or_apply(0, method);
             }
             Method::ChannelCloseOk(_) if is_closing => drop(self.closing.remove(&number)),
             Method::ChannelClose(_) if is_closing => self.expect(number, channel::CloseOk {}),
@@ -70,7 +71,7 @@ impl Model {
             ..Channel::default()
         };
         self.channels.insert(number, channel);
-        self.expect(number, channel::OpenOk::default());
+        self.ask_or_apply(number, channel::Open::default().into());
         Ok(())
     }
 
@@ -105,29 +106,23 @@ impl Model {
                 return Err(406);
             }
 
-            Method::ChannelClose(close) => {
-                let (code, text) = (close.reply_code, String::new());
-                self.end_channel(number, ChannelEnded::ByClient { code, text });
-                self.expect(number, channel::CloseOk {});
+            Method::ChannelClose(_) | Method::BasicQos(_) | Method::BasicCancel(_) => {
+                self.ask_or_apply(number, method);
             }
             Method::ChannelFlow(flow) => self.flow(number, flow),
-            Method::ConfirmSelect(select) => {
+            Method::ConfirmSelect(_) => {
                 self.channel(number).mode = Mode::Confirms;
-                if !select.no_wait {
-                    self.expect(number, confirm::SelectOk {});
-                }
+                self.ask_or_apply(number, method);
             }
             Method::TxSelect(_) => {
                 self.channel(number).mode = Mode::Transactions;
-                self.expect(number, tx::SelectOk {});
+                self.ask_or_apply(number, method);
             }
             Method::TxRollback(_) if self.setup.config.transaction_max.is_some() => {
                 self.channel(number).roll_back();
                 self.expect(number, tx::RollbackOk {});
             }
             Method::BasicPublish(publish) => self.publish(number, publish.mandatory, size)?,
-            Method::BasicQos(qos) => self.qos(number, &qos),
-            Method::BasicCancel(cancel) => self.cancelled(number, cancel),
             Method::BasicAck(ack) => {
                 self.settle(number, ack.delivery_tag, ack.multiple, Outcome::Acked)?
             }
@@ -178,6 +173,7 @@ impl Model {
 
     fn publish(&mut self, number: u16, mandatory: bool, size: usize) -> Handled {
         let transaction_max: Option<usize> = self.setup.config.transaction_max;
+        let too_large = Some(size as u64).filter(|size| *size > self.setup.config.message_max);
         let uncommitted: usize = self.sum(|channel| cost(&channel.uncommitted));
         let channel: &mut Channel = self.channel(number);
         if channel.mode == Mode::Confirms {
@@ -187,7 +183,8 @@ impl Model {
         let published = Published {
             channel: number,
             number: channel.last_number,
-            size,
+            size: if too_large.is_some() { 0 } else { size },
+            too_large,
             mandatory,
             in_transaction: channel.mode == Mode::Transactions,
         };

@@ -2,6 +2,7 @@
 
 mod commands;
 mod consuming;
+mod decisions;
 mod limits;
 mod methods;
 mod model;
@@ -12,6 +13,8 @@ mod sending;
 mod setup;
 mod steps;
 mod wire;
+
+use amqp_codec::server::Decision;
 
 use self::model::Model;
 use self::setup::Setup;
@@ -25,7 +28,7 @@ const STEPS_MAX: usize = 60;
 
 /// After the prefix, an input has a theme, the bytes of a [`Setup`], and three bytes for each step.
 /// One that is too short for that tries a single limit.
-pub(super) fn session(data: &[u8]) {
+pub(super) fn session(data: &[u8], decisions: Vec<Decision>) {
     let Some((&[theme, ref setup @ ..], steps)) = data.split_first_chunk::<10>() else {
         if let [trial, count, offset, flags, ..] = *data {
             limits::try_one(trial, count, offset, flags);
@@ -33,12 +36,12 @@ pub(super) fn session(data: &[u8]) {
         return;
     };
     let theme: Theme = THEMES[usize::from(theme) % THEMES.len()];
-    let mut model = Model::new(Setup::new(*setup));
+    let mut model = Model::new(Setup::new(*setup, decisions));
     for step in steps.chunks_exact(3).take(STEPS_MAX) {
         model.take(theme, step[0], step[1], step[2]);
         if model.has_ended {
             return model.run();
         }
     }
-    model.finish(data.len().is_multiple_of(2));
+    model.finish(data.len());
 }

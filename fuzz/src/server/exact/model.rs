@@ -31,6 +31,8 @@ pub(super) struct Model {
     /// While the broker blocks the connection: whether a publish has met the block.
     pub(super) blocked: Option<bool>,
     pub(super) has_ended: bool,
+    /// The client's connection.close has gone to the broker.
+    pub(super) is_close_asked: bool,
     pub(super) expected_events: Vec<Seen>,
     pub(super) expected_frames: Vec<(u16, Heard)>,
 }
@@ -101,6 +103,7 @@ impl Model {
             last_serial: 0,
             blocked: None,
             has_ended: false,
+            is_close_asked: false,
             expected_events: Vec::new(),
             expected_frames: Vec::new(),
         }
@@ -157,11 +160,14 @@ impl Model {
     }
 
     /// The client closes the connection, or its transport ends.
-    pub(super) fn finish(mut self, closes: bool) {
+    pub(super) fn finish(mut self, choice: usize) {
         self.run();
-        if closes && !self.has_ended {
+        if choice.is_multiple_of(2) && !self.has_ended {
             self.send(0, connection::Close::default(), 0);
             self.run();
+        }
+        if self.is_close_asked {
+            self.decide_close(choice / 6);
         }
         if !self.has_ended {
             self.wire.connection.disconnected();
@@ -173,32 +179,34 @@ impl Model {
 
     /// The server closes the channel, or with a code from 500 on the connection.
     pub(super) fn refuse(&mut self, number: u16, code: u16, method: MethodId) {
-        let (reply_code, reply_text) = (ReplyCode(code), ShortStr::EMPTY);
-        let (class_id, method_id): (u16, u16) = (method.class, method.method);
+        let reply_code = ReplyCode(code);
         if code >= 500 {
-            self.end_channels();
-            self.expect(
-                0,
-                connection::Close {
-                    reply_code,
-                    reply_text,
-                    class_id,
-                    method_id,
-                },
-            );
-        } else {
-            self.end_channel(number, by_server(reply_code));
-            self.closing.insert(number);
-            self.expect(
-                number,
-                channel::Close {
-                    reply_code,
-                    reply_text,
-                    class_id,
-                    method_id,
-                },
-            );
+            return self.refuse_connection(reply_code, method);
         }
+        let has_crossed = matches!(self.channel(number).request, Some(Method::ChannelClose(_)));
+        self.end_channel(number, by_server(reply_code));
+        self.closing.insert(number);
+        let close = channel::Close {
+            reply_code,
+            reply_text: ShortStr::EMPTY,
+            class_id: method.class,
+            method_id: method.method,
+        };
+        self.expect(number, close);
+        if has_crossed {
+            self.expect(number, channel::CloseOk {});
+        }
+    }
+
+    pub(super) fn refuse_connection(&mut self, reply_code: ReplyCode, method: MethodId) {
+        self.end_channels();
+        let close = connection::Close {
+            reply_code,
+            reply_text: ShortStr::EMPTY,
+            class_id: method.class,
+            method_id: method.method,
+        };
+        self.expect(0, close);
     }
 
     pub(super) fn end_channels(&mut self) {

@@ -27,6 +27,7 @@ pub(super) struct Published {
     pub(super) channel: u16,
     pub(super) number: u64,
     pub(super) size: usize,
+    pub(super) too_large: Option<u64>,
     pub(super) mandatory: bool,
     pub(super) in_transaction: bool,
 }
@@ -37,6 +38,7 @@ impl From<&Publish> for Published {
             channel: publish.id.channel().number(),
             number: publish.id.number(),
             size: publish.message.body().len(),
+            too_large: publish.too_large,
             mandatory: publish.mandatory,
             in_transaction: publish.in_transaction,
         }

@@ -1,6 +1,6 @@
 //! The settings that the first bytes stand for. Each limit is low now and then.
 
-use amqp_codec::server::{Config, Feature, Quirk};
+use amqp_codec::server::{Config, Decision, Feature, Quirk};
 
 use super::reading::EMPTY_COST;
 use crate::bit;
@@ -27,7 +27,7 @@ pub(super) struct Setup {
 }
 
 impl Setup {
-    pub(super) fn new(bytes: [u8; 9]) -> Self {
+    pub(super) fn new(bytes: [u8; 9], decisions: Vec<Decision>) -> Self {
         let [
             flags,
             quirk,
@@ -47,6 +47,7 @@ impl Setup {
         let mut features: Vec<Feature> = FEATURES.to_vec();
         features.retain(|feature| FEATURES.get(usize::from(flags % 32)) != Some(feature));
         let config: Config = Config::new(&features)
+            .decisions(decisions)
             .quirks(Vec::from_iter(QUIRKS.get(usize::from(quirk % 8)).copied()))
             .read_ahead_max(if bit(flags, 6) { 0 } else { usize::MAX })
             .channel_max(count(channels.saturating_sub(32)).unwrap_or(3) as u16)
@@ -64,6 +65,10 @@ impl Setup {
             features,
             takes_notices: !bit(flags, 5),
         }
+    }
+
+    pub(super) fn takes(&self, decision: Decision) -> bool {
+        self.config.decisions.contains(&decision)
     }
 
     pub(super) fn imitates(&self, quirk: Quirk) -> bool {

@@ -140,6 +140,7 @@ impl Model {
             self.run();
         }
         if flags >> 6 < 2 && send.is_some() && !self.has_ended {
+            self.grant_opening(number);
             self.answer(number, 128);
             self.pass_on_room();
             self.run();
