@@ -21,6 +21,6 @@ pub use broker::effective_policy;
 pub use broker::{
     Broker, Builder, Client, DefinitionsError, DeprecatedFeature, Export, ExportedBinding,
     ExportedExchange, ExportedPermission, ExportedPolicy, ExportedQueue, Fault, NotArrived,
-    NotEmpty, Often, OnConnect, OnDeliver, OnPublish, Permissions, PolicyMatches, Queue, Refusal,
-    UnknownVersion, Version,
+    NotEmpty, Often, OnConnect, OnDeliver, OnPublish, PatternError, Permissions, PolicyMatches,
+    Queue, Refusal, UnknownVersion, Version,
 };

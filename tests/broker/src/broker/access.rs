@@ -3,10 +3,9 @@ use std::fmt::{self, Display};
 use std::sync::Arc;
 
 use amqp_codec::ReplyCode;
-use regex_lite::Regex;
 
 use super::hashes::Password;
-use super::pattern::Permission;
+use super::pattern::{Pattern, PatternError, Source, Verdict};
 use super::refusal::Refusal;
 
 /// The users of a broker.
@@ -33,13 +32,16 @@ impl fmt::Debug for User {
 /// `rabbitmqctl set_permissions`.
 #[derive(Debug, Clone, Default)]
 pub struct Permissions {
-    configure: Pattern,
-    write: Pattern,
-    read: Pattern,
+    configure: Permission,
+    write: Permission,
+    read: Permission,
 }
 
 /// The names that a user may use. `None` stands for all names.
-type Pattern = Option<Permission>;
+///
+/// Definitions can have a user for each of many devices, and a compiled pattern is far larger than
+/// its text. So a pattern is compiled only while its user is logged in.
+type Permission = Option<Source>;
 
 /// The permission that an operation needs.
 #[derive(Debug, Clone, Copy)]
@@ -62,22 +64,13 @@ impl Permissions {
     /// Permissions by regular expressions: `^billing-` allows all names that start with `billing-`, `^$` no name.
     ///
     /// # Errors
-    /// One of them is not a regular expression.
-    pub fn new(configure: &str, write: &str, read: &str) -> Result<Self, regex_lite::Error> {
-        let compile = |text| Regex::new(text).map(Permission::Compiled);
-        Ok(Self::of(
-            compile(configure)?,
-            compile(write)?,
-            compile(read)?,
-        ))
-    }
-
-    pub(crate) fn of(configure: Permission, write: Permission, read: Permission) -> Self {
-        Self {
-            configure: Some(configure),
-            write: Some(write),
-            read: Some(read),
-        }
+    /// One of them is not a regular expression in the syntax of PCRE, or is too large.
+    pub fn new(configure: &str, write: &str, read: &str) -> Result<Self, PatternError> {
+        Ok(Self {
+            configure: Some(Source::new(configure)?),
+            write: Some(Source::new(write)?),
+            read: Some(Source::new(read)?),
+        })
     }
 }
 
@@ -148,14 +141,14 @@ pub(crate) struct Access(Arc<Rights>);
 #[derive(Debug)]
 struct Rights {
     user: String,
-    configure: Option<Regex>,
-    write: Option<Regex>,
-    read: Option<Regex>,
+    configure: Option<Pattern>,
+    write: Option<Pattern>,
+    read: Option<Pattern>,
 }
 
 impl Access {
     fn new(user: &str, permissions: &Permissions) -> Self {
-        let compile = |pattern: &Pattern| pattern.as_ref().map(Permission::compile);
+        let compile = |permission: &Permission| permission.as_ref().map(Pattern::new);
         Self(Arc::new(Rights {
             user: user.to_owned(),
             configure: compile(&permissions.configure),
@@ -194,7 +187,7 @@ impl Access {
         if name.is_empty() {
             name.push_str(default_exchange);
         }
-        if pattern.is_match(&name) {
+        if pattern.test(name.as_bytes()) == Verdict::Match {
             return Ok(());
         }
         let user = &self.0.user;

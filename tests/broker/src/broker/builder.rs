@@ -7,7 +7,7 @@ use tokio::net::TcpListener;
 use super::Broker;
 use super::access::{Permissions, Users};
 use super::definitions::{self, Definitions, DefinitionsError};
-use super::host::{DeprecatedFeature, OnUndecided, Version};
+use super::host::{DeprecatedFeature, Version};
 use super::listener::listen;
 use super::server::Shared;
 use super::transport::Tls;
@@ -208,7 +208,7 @@ impl Builder {
     /// # Panics
     /// Outside of a tokio runtime.
     pub async fn start(self) -> io::Result<Broker> {
-        let (broker, left_out) = self.start_with(OnUndecided::Refuse).await?;
+        let (broker, left_out) = self.start_partial().await?;
         if left_out.is_empty() {
             return Ok(broker);
         }
@@ -222,9 +222,6 @@ impl Builder {
     /// Starts the broker with the [`definitions`](Self::definitions) that it can honour. Returns the others, each as one
     /// line that names the part and the reason.
     ///
-    /// If it takes too long to match a policy against a name, this broker declares the queue or
-    /// exchange without that policy, and logs a warning. After [`start`](Self::start) it refuses.
-    ///
     /// # Errors
     /// The address is in use, or does not belong to this machine. Or matching the policies takes too
     /// long: then the kind is `InvalidInput`, and the inner error is
@@ -232,11 +229,7 @@ impl Builder {
     ///
     /// # Panics
     /// Outside of a tokio runtime.
-    pub async fn start_partial(self) -> io::Result<(Broker, Vec<String>)> {
-        self.start_with(OnUndecided::SkipPolicy).await
-    }
-
-    async fn start_with(mut self, on_undecided: OnUndecided) -> io::Result<(Broker, Vec<String>)> {
+    pub async fn start_partial(mut self) -> io::Result<(Broker, Vec<String>)> {
         let listener = TcpListener::bind(self.address).await?;
         let address = listener.local_addr()?;
         let secure = self.tls.is_some();
@@ -255,7 +248,7 @@ impl Builder {
             shared.transaction_messages_max = max;
         }
         let shared = Arc::new(shared);
-        let left_out = self.definitions.apply(&shared, on_undecided);
+        let left_out = self.definitions.apply(&shared);
         let left_out =
             left_out.map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
         let tasks = [

@@ -37,6 +37,7 @@ pub use definitions::{
 };
 pub use faults::{Fault, Often, OnConnect, OnDeliver, OnPublish};
 pub use host::{DeprecatedFeature, UnknownVersion, Version, effective_policy};
+pub use pattern::PatternError;
 pub use queue::{NotArrived, NotEmpty, Queue};
 pub use refusal::Refusal;
 

@@ -28,8 +28,7 @@ fn binding(source: &str, key: &str, arguments: Json) -> Json {
     }]})
 }
 
-fn with_pattern(len: usize) -> [Json; 2] {
-    let pattern = "a".repeat(len);
+fn with_pattern(pattern: &str) -> [Json; 2] {
     [
         json!({"policies": [{"name": "p", "pattern": pattern, "definition": {"max-length": 1}}]}),
         json!({"permissions": [{"user": "guest", "configure": "", "write": pattern, "read": ""}]}),
@@ -72,7 +71,11 @@ async fn as_4_3_it_refuses_what_the_import_refuses() {
             {"user": "guest", "exchange": "missing", "write": ".*", "read": ".*"},
         ]}),
     ];
-    for file in files.into_iter().chain(with_pattern(1025)) {
+    let patterns = [&"a".repeat(1025), r"^orders[\w-.]+$"];
+    for file in files
+        .into_iter()
+        .chain(patterns.into_iter().flat_map(with_pattern))
+    {
         assert_eq!(left_out(Version::V4_3, &file).await.len(), 1, "{file}");
         assert_eq!(left_out(Version::V4_0, &file).await, [""; 0], "{file}");
     }
@@ -103,7 +106,11 @@ async fn what_is_valid_or_has_no_effect_loads() {
         json!({"global_parameters": [{"name": "mqtt_port_to_vhost_mapping", "value": {}}]}),
         json!({"queues": [], "shovels": [], "other": null}),
     ];
-    for file in files.into_iter().chain(with_pattern(1024)) {
+    let patterns = [&"a".repeat(1024), r"^orders[\w.-]+$", r"^(?!amq\.)"];
+    for file in files
+        .into_iter()
+        .chain(patterns.into_iter().flat_map(with_pattern))
+    {
         for version in [Version::V4_0, Version::V4_3] {
             assert_eq!(left_out(version, &file).await, [""; 0], "{file}");
         }

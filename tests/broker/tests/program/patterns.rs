@@ -36,7 +36,7 @@ fn an_export_has_what_the_file_says() {
             policy("twice", "^old", 1),
             {"name": "invalid", "pattern": "", "apply-to": "exchanges", "definition": {"overflow": 1}},
             policy("twice", r"^(?!amq\.)", 2),
-            policy("recursive", "(a)(?1)", 3),
+            policy("malformed", "(a", 3),
         ],
         "exchanges": [{"name": "later", "type": "x-delayed-message"}],
         "queues": [{"name": "q", "type": "classic", "arguments": {"x-expires": 1.8e6}}],
@@ -49,12 +49,12 @@ fn an_export_has_what_the_file_says() {
 
     assert_eq!(
         names(&export.policies),
-        ["twice", "invalid", "twice", "recursive"]
+        ["twice", "invalid", "twice", "malformed"]
     );
     assert!(export.policies[0].is_operator_policy);
     let matches = export.policies_matching("/", "q");
     assert_eq!(names(matches.matching), ["invalid", "twice"]);
-    assert_eq!(names(matches.undecided), ["recursive"]);
+    assert_eq!(names(matches.undecided), ["malformed"]);
     assert!(export.policies_matching("other", "q").matching.is_empty());
 
     let queue = &export.queues[0];
@@ -97,9 +97,10 @@ fn thousands_of_policies_all_apply() {
     assert!(lengths.eq(numbers.map(Some)));
 }
 
+/// RabbitMQ refuses 730 of these names.
 #[test]
 fn a_long_list_of_names_is_within_the_limits() {
-    let names = Vec::from_iter((0..1000).map(|number| format!("{number}-{}", "x".repeat(40))));
+    let names = Vec::from_iter((0..700).map(|number| format!("{number}-{}", "x".repeat(40))));
     let pattern = format!("^({})$", names.join("|"));
     let queues = names.iter().take(200).map(|name| json!({"name": name}));
     let file = json!({"policies": [policy("p", &pattern, 1)], "queues": Vec::from_iter(queues)});
@@ -108,7 +109,7 @@ fn a_long_list_of_names_is_within_the_limits() {
 }
 
 #[tokio::test]
-async fn an_undecided_match_is_not_taken_for_no_match() {
+async fn an_export_lists_an_undecided_match_and_a_broker_loads_it() {
     let hard = format!("{}b", "a".repeat(40));
     let outranked = format!("{}c", "a".repeat(40));
     let file = json!({
@@ -132,32 +133,20 @@ async fn an_undecided_match_is_not_taken_for_no_match() {
     );
 
     let builder = Broker::builder().definitions(file.to_string()).unwrap();
-    let error = builder.clone().start().await.unwrap_err().to_string();
-    assert!(error.contains("the pattern of policy 'endless'"), "{error}");
-    let (broker, left_out) = builder.start_partial().await.unwrap();
-    let names_policy = |line: &String| line.contains("the pattern of policy 'endless'");
-    assert_eq!(
-        Vec::from_iter(left_out.iter().map(names_policy)),
-        [true, true]
-    );
+    let broker = builder.start().await.unwrap();
     assert!(broker.queue(&hard).exists() && broker.queue(&outranked).exists());
 }
 
-/// The match of the first policy in `look_behind.json` is undecided for this name.
-const LONG_NAME: &str = "Company.Product.Billing.Events.InvoiceCreated, Company.Product.Billing.Contracts_invoice-service-subscription";
+/// The match of the first policy in `backtracking.json` is undecided for this name.
+const LONG_NAME: &str = "Company.Product.Billing.InvoiceCreated-subscription";
 
 #[tokio::test]
-async fn a_partial_broker_skips_an_undecided_policy_and_another_refuses_the_queue() {
-    let file = include_str!("look_behind.json");
-    let builder = Broker::builder().definitions(file).unwrap();
+async fn a_broker_skips_an_undecided_policy() {
+    let builder = Broker::builder().definitions(include_str!("backtracking.json"));
+    let broker = builder.unwrap().start().await.unwrap();
 
-    let strict = builder.clone().start().await.unwrap();
-    let refusal = declare(&strict.url(), LONG_NAME).await;
-    assert_eq!(refusal, Some(ReplyCode::PRECONDITION_FAILED));
-
-    let (partial, _) = builder.start_partial().await.unwrap();
-    assert_eq!(declare(&partial.url(), LONG_NAME).await, None);
-    let queue = partial.queue(LONG_NAME);
+    assert_eq!(declare(&broker.url(), LONG_NAME).await, None);
+    let queue = broker.queue(LONG_NAME);
     for body in ["1", "2", "3"] {
         queue.put(body);
     }
@@ -166,41 +155,23 @@ async fn a_partial_broker_skips_an_undecided_policy_and_another_refuses_the_queu
 
 #[tokio::test]
 async fn the_program_warns_of_a_policy_that_it_skips() {
-    let arguments = "0 --control --partial --definitions ../look_behind.json";
-    let program = crate::Program::start(arguments).await;
+    let program = crate::Program::start("0 --control --definitions ../backtracking.json").await;
     assert_eq!(declare(&program.url, LONG_NAME).await, None);
 
     let (_, _, said) = crate::end(program.child).await;
-    let warning = format!("policy 'versioned' against '{LONG_NAME}', so that policy is skipped");
+    let warning = format!("policy 'dotted' against '{LONG_NAME}', so that policy is skipped");
     assert!(said.contains(&warning), "{said}");
-}
-
-/// Each name counts 4 steps for each of 90,000 states at each of 256 positions, for each of two
-/// patterns. So 2^40 steps are reached between 5,900 and 6,000 names. The matches visit few of
-/// those states, and take seconds.
-#[tokio::test]
-async fn the_limit_on_all_names_lets_a_quick_file_load() {
-    let policies =
-        [1, 2].map(|priority| policy(&priority.to_string(), "([a-z]{300}){300}", priority));
-    let queues = (0..6000).map(|number| json!({"name": format!("{number:0>255}")}));
-    let file = json!({"policies": policies, "queues": Vec::from_iter(queues)}).to_string();
-
-    let builder = Broker::builder().definitions(&file).unwrap();
-    builder.start().await.unwrap();
-    assert_eq!(Export::read(&file).unwrap().queues.len(), 6000);
 }
 
 #[test]
 fn patterns_that_are_too_large_are_refused() {
-    let many_groups = |number| format!("(a{{50}}){{50}}{}{number}", "(b)".repeat(100));
-    let look_ahead = |number| format!("(?!{number})(a{{300}}){{300}}");
+    // Each compiles to more than 2 KiB, and so counts for 64.
+    let large = |number| format!("(ab){{300}}{number}");
     for (patterns, as_policies, as_permissions) in [
-        (vec!["(a{500}){500}".to_owned(); 500], true, true),
-        (vec!["(?=(a{500}){500})".to_owned()], true, false),
+        (vec!["(ab){7000}".to_owned()], true, true),
         (vec![format!("[{}]", "a".repeat(200_000))], true, true),
-        (Vec::from_iter((0..50).map(look_ahead)), true, false),
-        (Vec::from_iter((0..50).map(many_groups)), false, true),
-        (vec![many_groups(0); 50], false, false),
+        (Vec::from_iter((0..4096).map(large)), true, false),
+        (vec![large(0); 4096], false, false),
     ] {
         let policies = patterns.iter().map(|pattern| policy("p", pattern, 0));
         let policies = json!({"policies": Vec::from_iter(policies)}).to_string();
@@ -221,11 +192,10 @@ fn patterns_that_are_too_large_are_refused() {
     }
 }
 
-/// Compiled, and with room for a match, these patterns would take more than 256 MiB together.
 #[tokio::test]
 async fn each_of_many_users_has_permissions_of_its_own() {
     let users = (0..1000).map(|number| {
-        let pattern = format!(r"^(device-{number})\.([a-z]{{1,255}})(\.(a)|(b)|(c)|(d)|(e))?$");
+        let pattern = format!(r"^device-{number}\.(?!admin)");
         let permissions = json!({"/": {"configure": pattern, "write": "", "read": ""}});
         json!({"name": format!("u{number}"), "password": "p", "permissions": permissions})
     });
@@ -235,18 +205,10 @@ async fn each_of_many_users_has_permissions_of_its_own() {
 
     let url = format!("amqp://u999:p@{}", broker.address());
     assert_eq!(declare(&url, "device-999.state").await, None);
-    let refusal = declare(&url, "device-998.state").await;
-    assert_eq!(refusal, Some(ReplyCode::ACCESS_REFUSED));
-}
-
-#[test]
-fn patterns_with_many_states_load_if_their_matches_visit_few() {
-    let queues = (0..100).map(|number| json!({"name": format!("{number:0>200}")}));
-    let file = json!({"policies": [policy("p", r"^([a-z]{300}){300}", 0)], "queues": Vec::from_iter(queues)});
-    assert_eq!(
-        Export::read(file.to_string()).unwrap().ignored_policies,
-        [""; 0]
-    );
+    for queue in ["device-998.state", "device-999.admin"] {
+        let refusal = declare(&url, queue).await;
+        assert_eq!(refusal, Some(ReplyCode::ACCESS_REFUSED), "{queue}");
+    }
 }
 
 #[test]

@@ -80,7 +80,8 @@ impl Reader<'_> {
             return Ok(());
         }
 
-        match self.compile_permissions(&patterns) {
+        let [configure, write, read] = &patterns;
+        match Permissions::new(configure, write, read) {
             Err(PatternError::TooLarge) => self.too_large = Some(label.clone()),
             _ if !self.users.has(user) => {
                 self.definitions.leave_out(&label, "there is no such user")
@@ -122,18 +123,6 @@ impl Reader<'_> {
             patterns,
         };
         self.definitions.exported_permissions.push(permission);
-    }
-
-    fn compile_permissions(
-        &mut self,
-        [configure, write, read]: &[String; 3],
-    ) -> Result<Permissions, PatternError> {
-        let mut compile = |text| self.definitions.patterns.permission(text);
-        Ok(Permissions::of(
-            compile(configure)?,
-            compile(write)?,
-            compile(read)?,
-        ))
     }
 
     pub(super) fn topic_permission(&mut self, mut item: Object) -> Result<(), String> {

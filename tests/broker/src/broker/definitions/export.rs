@@ -9,7 +9,7 @@ use super::super::host::Policies;
 use super::super::pattern::{Matcher, Pattern, Verdict};
 use super::exported_permission::ExportedPermission;
 use super::exported_policy::ExportedPolicy;
-use super::{Definitions, DefinitionsError, Item, MatchingWork, Step, read};
+use super::{Definitions, DefinitionsError, Item, MatchingDeadline, Step, read};
 
 /// The topology, policies and permissions of a definitions file. It has no password or hash.
 #[derive(Debug, Clone)]
@@ -107,7 +107,7 @@ impl Export {
     ///
     /// # Errors
     /// The content or the patterns of its policies are too large, matching them against its queues
-    /// and exchanges takes too many steps, or it is not a well-formed definitions file.
+    /// and exchanges takes too long, or it is not a well-formed definitions file.
     pub fn read(json: impl AsRef<[u8]>) -> Result<Self, DefinitionsError> {
         let mut file = Definitions {
             skips_permissions: true,
@@ -126,7 +126,9 @@ impl Export {
         reader.add_policies(file.policies);
         // Queues depend on policies and default types. All else keeps the order of the file.
         file.items.sort_by_key(|item| item.step.rank() > 0);
-        reader.export.limit_matching(&file.items, file.work)?;
+        reader
+            .export
+            .limit_matching(&file.items, MatchingDeadline::start())?;
         for item in file.items {
             reader.add(item);
         }
@@ -138,7 +140,7 @@ impl Export {
     fn limit_matching(
         &self,
         items: &[Item],
-        mut work: MatchingWork,
+        deadline: MatchingDeadline,
     ) -> Result<(), DefinitionsError> {
         for Item { host, step, .. } in items {
             let name = match step {
@@ -146,16 +148,12 @@ impl Export {
                 Step::Exchange(declare) => &declare.exchange,
                 _ => continue,
             };
-            let mut matcher = Matcher::new(name.as_bytes());
+            let matcher = Matcher::new(name.as_bytes());
             let patterns = self.patterns.get(host).map_or(&[][..], Vec::as_slice);
             for pattern in patterns.iter().filter_map(|entry| entry.pattern.as_ref()) {
-                // Only a match that runs shows how long it takes.
-                match work.deadline {
-                    None => matcher.count(pattern),
-                    Some(_) => _ = matcher.test(pattern),
-                }
+                matcher.test(pattern);
             }
-            work.add(matcher.steps() + patterns.len() as u64)?;
+            deadline.check()?;
         }
         Ok(())
     }
@@ -163,11 +161,11 @@ impl Export {
     /// The policies of a virtual host whose pattern matches the name of a queue or exchange. It does
     /// not look at their `apply-to`, keys or values.
     ///
-    /// The work of a call is bounded, and the same name always gets the same answer. The patterns
-    /// were compiled by [`read`](Self::read), so do not change or reorder `policies` before a call.
+    /// The time of a call is bounded. The patterns were compiled by [`read`](Self::read), so do not
+    /// change or reorder `policies` before a call.
     #[must_use]
     pub fn policies_matching(&self, virtual_host: &str, name: &str) -> PolicyMatches<'_> {
-        let mut matcher = Matcher::new(name.as_bytes());
+        let matcher = Matcher::new(name.as_bytes());
         let mut matches = PolicyMatches {
             matching: Vec::new(),
             undecided: Vec::new(),
@@ -312,7 +310,7 @@ impl ExportReader {
         policies
             .merged(name, queue_type)
             .unwrap_or_else(|undecided| {
-                let policy = format!("{} {:?} in {host:?}", undecided.sort(), undecided.policy);
+                let policy = format!("{} {:?} in {host:?}", undecided.sort(), undecided.name);
                 if self.undecided.insert(policy.clone()) {
                     let line =
                         format!("{policy}: it takes too long to match its pattern against {label}");
@@ -327,11 +325,10 @@ impl ExportReader {
 mod tests {
     use std::time::Instant;
 
-    use super::super::super::pattern::FILE_STEPS_MAX;
     use super::*;
 
     #[test]
-    fn the_clock_counts_only_after_the_steps() {
+    fn matching_ends_at_its_deadline() {
         let export = Export::read(
             br#"{"policies": [{"name": "p", "pattern": "", "definition": {"max-length": 1}}]}"#,
         )
@@ -343,11 +340,9 @@ mod tests {
             step: Step::Exchange(exchange::Declare::default()),
         };
         let items = [exchange];
-        let too_slow = Err(DefinitionsError::MatchingTooSlow);
-        for (steps, result) in [(0, Ok(())), (FILE_STEPS_MAX, too_slow)] {
-            let deadline = Some(Instant::now());
-            let work = MatchingWork { steps, deadline };
-            assert_eq!(export.limit_matching(&items, work), result);
-        }
+        let in_time = export.limit_matching(&items, MatchingDeadline::start());
+        assert_eq!(in_time, Ok(()));
+        let late = export.limit_matching(&items, MatchingDeadline(Instant::now()));
+        assert_eq!(late, Err(DefinitionsError::MatchingTooSlow));
     }
 }

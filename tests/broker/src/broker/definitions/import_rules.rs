@@ -24,9 +24,12 @@ const OPERATOR_KEYS: [&str; 14] = [
 const LEADER_LOCATORS: [&str; 4] = ["client-local", "balanced", "random", "least-leaders"];
 
 pub(super) fn check_pattern(pattern: &str) -> Result<(), String> {
-    match pattern.len() > PATTERN_BYTES_MAX {
-        true => Err(format!("a pattern exceeds {PATTERN_BYTES_MAX} bytes")),
-        false => Ok(()),
+    if pattern.len() > PATTERN_BYTES_MAX {
+        return Err(format!("a pattern exceeds {PATTERN_BYTES_MAX} bytes"));
+    }
+    match pcre2::bytes::Regex::new(pattern) {
+        Ok(_) => Ok(()),
+        Err(error) => Err(format!("only an older Erlang accepts the pattern: {error}")),
     }
 }
 

@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 use amqp_codec::{ShortStr, Table, exchange, queue, short};
 
 use super::access::{Access, Users};
-use super::host::{Client, ConnectionId, Matching, OnUndecided, Policy};
-use super::pattern::{Compiler, FILE_STEPS_MAX, Pattern};
+use super::host::{Client, ConnectionId, Policy};
+use super::pattern::{Compiler, Pattern};
 use super::refusal::Refusal;
 use super::server::Shared;
 use crate::json::printable;
@@ -53,13 +53,13 @@ pub enum DefinitionsError {
     /// those before it. The text names the policy or the permissions. The crate's documentation
     /// lists the limits.
     #[error(
-        "{0}: the pattern is too large: one may have 128 KiB and compile to 4 MiB, \
-         and all together may take 256 MiB"
+        "{0}: the pattern is too large: one may have 128 KiB and compile to 64 KiB, \
+         and those of all policies may take 256 MiB"
     )]
     PatternTooLarge(String),
-    /// Matching the policies against all queues and exchanges exceeds the limit on that work.
+    /// Matching the policies against all queues and exchanges takes more than five minutes.
     #[error(
-        "matching the policies takes too many steps: simplify their patterns, \
+        "matching the policies takes too long: simplify their patterns, \
          or begin them with `^` and a literal text"
     )]
     MatchingTooSlow,
@@ -88,7 +88,6 @@ pub(super) struct Definitions {
     patterns: Compiler,
     /// Why the import of RabbitMQ 4.3 refuses the permissions of a user in a virtual host.
     refused_permissions: BTreeMap<(String, String), String>,
-    work: MatchingWork,
     /// The default queue types that are in the `metadata` of their virtual hosts.
     imported_default_types: BTreeMap<String, String>,
     /// An export has no users, so it need not compile their patterns.
@@ -167,32 +166,28 @@ impl Definitions {
     }
 
     /// Declares all that the broker accepts. Returns the rest.
-    pub(super) fn apply(
-        mut self,
-        broker: &Shared,
-        on_undecided: OnUndecided,
-    ) -> Result<Vec<String>, DefinitionsError> {
+    pub(super) fn apply(mut self, broker: &Shared) -> Result<Vec<String>, DefinitionsError> {
+        let deadline = MatchingDeadline::start();
         let mut items = std::mem::take(&mut self.items);
         items.sort_by_key(|item| item.step.rank());
         let topology = items.split_off(items.partition_point(|item| item.step.rank() == 0));
-        self.take_all(items, broker)?;
+        self.take_all(items, broker, deadline)?;
 
-        for (name, host) in BTreeMap::from_iter(&broker.hosts) {
-            let label = format!("virtual host {name:?}");
-            host.with(|host, _| {
-                host.matching().on_undecided = on_undecided;
-                for refusal in host.apply_policies_to_exchanges() {
-                    self.leave_out(&label, &refusal.text);
-                }
-                self.account_for(&label, host.matching())
-            })?;
+        for host in broker.hosts.values() {
+            host.with(|host, _| host.apply_policies_to_exchanges());
+            deadline.check()?;
         }
 
-        self.take_all(topology, broker)?;
+        self.take_all(topology, broker, deadline)?;
         Ok(self.not_honoured)
     }
 
-    fn take_all(&mut self, items: Vec<Item>, broker: &Shared) -> Result<(), DefinitionsError> {
+    fn take_all(
+        &mut self,
+        items: Vec<Item>,
+        broker: &Shared,
+        deadline: MatchingDeadline,
+    ) -> Result<(), DefinitionsError> {
         let client = Client::new(ConnectionId::NONE, Access::everything());
         for Item {
             host, label, step, ..
@@ -203,43 +198,25 @@ impl Definitions {
                 Ok(keys) => self.leave_out(&label, &format!("unsupported keys: {keys:?}")),
                 Err(refusal) => self.leave_out(&label, &refusal.text),
             }
-            if let Some(host) = broker.hosts.get(&host) {
-                host.with(|host, _| self.account_for(&label, host.matching()))?;
-            }
+            deadline.check()?;
         }
         Ok(())
-    }
-
-    /// Lists the policy that was skipped for a part of the definitions, and counts its work.
-    fn account_for(&mut self, label: &str, matching: &Matching) -> Result<(), DefinitionsError> {
-        if let Some(warning) = matching.take_warning() {
-            self.leave_out(label, &warning);
-        }
-        self.work.add(matching.take_steps())
     }
 }
 
 /// Limits the matching of the policies against all names of the definitions.
-///
-/// A file within the limit on steps loads on any machine. Steps are an upper bound that a quick
-/// file can exceed too, so the work beyond them still gets some time.
-#[derive(Clone, Default)]
-struct MatchingWork {
-    steps: u64,
-    /// Is set when the steps are used up.
-    deadline: Option<Instant>,
-}
+#[derive(Clone, Copy)]
+struct MatchingDeadline(Instant);
 
-impl MatchingWork {
-    const GRACE: Duration = Duration::from_secs(60);
+impl MatchingDeadline {
+    const TIME_MAX: Duration = Duration::from_secs(5 * 60);
 
-    fn add(&mut self, steps: u64) -> Result<(), DefinitionsError> {
-        self.steps = self.steps.saturating_add(steps);
-        if self.steps <= FILE_STEPS_MAX {
-            return Ok(());
-        }
-        let now = Instant::now();
-        match now < *self.deadline.get_or_insert(now + Self::GRACE) {
+    fn start() -> Self {
+        Self(Instant::now() + Self::TIME_MAX)
+    }
+
+    fn check(self) -> Result<(), DefinitionsError> {
+        match Instant::now() < self.0 {
             true => Ok(()),
             false => Err(DefinitionsError::MatchingTooSlow),
         }

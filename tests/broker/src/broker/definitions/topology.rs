@@ -90,8 +90,8 @@ impl Reader<'_> {
                 }
                 self.add(&written.virtual_host, label, Step::Policy(policy), checked);
             }
-            Err(PatternError::Unsupported(cause)) => {
-                let reason = format!("the pattern is not supported: {cause}");
+            Err(error @ PatternError::Unsupported(_)) => {
+                let reason = error.to_string();
                 self.definitions.leave_out(label, &reason);
                 let line = format!("{label}: {reason}");
                 self.definitions.ignored_policies.push(line);

@@ -47,30 +47,20 @@ impl<S: Subscriber> VirtualHost<S> {
             client.check(Right::Write, "exchange", alternate, host)?;
         }
         if exchange.alternate.is_none() {
-            let alternate = self.policies.alternate(&name);
-            exchange.policy_alternate =
-                alternate.map_err(|undecided| undecided.refusal("exchange", &name))?;
+            exchange.policy_alternate = self.policies.alternate(&name);
         }
         exchange.memory = self.topology.add_topology(1024 + 2 * name.len())?;
         self.exchanges.insert(name, exchange);
         Ok(())
     }
 
-    /// Applies the policies to the predeclared exchanges, which are older than any policy. Returns
-    /// a refusal for each exchange whose policy is undecided.
-    pub(crate) fn apply_policies_to_exchanges(&mut self) -> Vec<Refusal> {
-        let mut refusals = Vec::new();
-        for (name, exchange) in self
-            .exchanges
-            .iter_mut()
-            .filter(|(name, _)| !name.is_empty())
-        {
-            match self.policies.alternate(name) {
-                Ok(alternate) => exchange.policy_alternate = alternate,
-                Err(undecided) => refusals.push(undecided.refusal("exchange", name)),
+    /// Applies the policies to the predeclared exchanges, which are older than any policy.
+    pub(crate) fn apply_policies_to_exchanges(&mut self) {
+        for (name, exchange) in &mut self.exchanges {
+            if !name.is_empty() {
+                exchange.policy_alternate = self.policies.alternate(name);
             }
         }
-        refusals
     }
 
     pub(crate) fn has_exchange(&self, name: &ShortStr<'_>) -> bool {

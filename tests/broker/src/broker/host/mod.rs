@@ -16,7 +16,6 @@ mod gauge;
 mod held;
 mod letter;
 mod log;
-mod matching;
 mod name;
 mod outages;
 mod policy;
@@ -47,7 +46,6 @@ use exchange::{Exchange, Kind};
 pub(crate) use gauge::Gauge;
 pub(crate) use held::{Held, QueueId, Settlement};
 pub(crate) use letter::Letter;
-pub(crate) use matching::{Matching, OnUndecided};
 use name::Name;
 pub(crate) use policy::{Policies, Policy};
 pub(crate) use publish::Route;
@@ -158,10 +156,6 @@ impl<S: Subscriber> VirtualHost<S> {
             return Err(Refusal::precondition(text));
         }
         self.policies.add(policy)
-    }
-
-    pub(crate) fn matching(&mut self) -> &mut Matching {
-        &mut self.policies.matching
     }
 
     /// Sets the type of the queues that are declared without one.

@@ -8,8 +8,8 @@ use super::super::pattern::{Matcher, Pattern, Verdict};
 use super::super::refusal::Refusal;
 use super::arguments::age;
 use super::effective_policy::{self, Series};
-use super::matching::{Matching, OnUndecided};
 use super::rules::{Rules, Version};
+use crate::json::printable;
 
 /// A policy, as RabbitMQ exports it.
 #[derive(Debug, Clone)]
@@ -21,6 +21,16 @@ pub(crate) struct Policy {
     pub(crate) definition: Table<'static>,
     /// An operator policy limits what other policies set.
     pub(crate) is_operators: bool,
+}
+
+impl Policy {
+    pub(crate) fn sort(&self) -> &'static str {
+        if self.is_operators {
+            "operator policy"
+        } else {
+            "policy"
+        }
+    }
 }
 
 const APPLY_TO: [&str; 6] = [
@@ -76,7 +86,6 @@ pub(crate) struct Policies {
     operators: Ranking,
     /// Whether a policy sets `alternate-exchange`.
     has_alternates: bool,
-    pub(crate) matching: Matching,
 }
 
 /// The policies of one sort.
@@ -94,46 +103,14 @@ struct Rank {
     position: u64,
 }
 
-/// A policy would count if its pattern matched, and that match exceeded its bound.
-#[derive(Debug)]
-pub(crate) struct Undecided {
-    pub(crate) policy: String,
-    is_operators: bool,
-}
-
-impl Undecided {
-    pub(crate) fn sort(&self) -> &'static str {
-        if self.is_operators {
-            "operator policy"
-        } else {
-            "policy"
-        }
-    }
-
-    /// `kind` is `queue` or `exchange`.
-    pub(super) fn refusal(&self, kind: &str, name: &ShortStr<'_>) -> Refusal {
-        Refusal::precondition(format!(
-            "it takes too long to match the pattern of {} '{}' against {kind} '{name}'",
-            self.sort(),
-            self.policy
-        ))
-    }
-
-    fn warning(&self, name: &ShortStr<'_>) -> String {
-        format!(
-            "it takes too long to match the pattern of {} '{}' against '{name}', so that policy is skipped",
-            self.sort(),
-            self.policy
-        )
-    }
-}
-
 /// The definitions that apply to one queue or exchange.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Applied<'p> {
     series: Series,
     users: Option<&'p Table<'static>>,
     operators: Option<&'p Table<'static>>,
+    /// A policy that would count if its pattern matched, and whose match exceeded its bound.
+    undecided: Option<&'p Policy>,
 }
 
 impl Policies {
@@ -167,31 +144,31 @@ impl Policies {
         Ok(unknown)
     }
 
-    pub(super) fn of_queue(
-        &self,
-        name: &ShortStr<'_>,
-        rules: &Rules,
-    ) -> Result<Applied<'_>, Undecided> {
+    pub(super) fn of_queue(&self, name: &ShortStr<'_>, rules: &Rules) -> Applied<'_> {
         let series = rules.policy_series;
         let applied = self.applied(name, |policy| {
             let keys = policy.definition.iter().map(|(key, _)| key);
             let keys = keys.filter(|_| rules.skips_foreign_policies);
             effective_policy::applies(series, rules.in_policies, &policy.apply_to, keys)
-        })?;
-        Ok(Applied { series, ..applied })
+        });
+        Applied { series, ..applied }
     }
 
     /// What the policies of a queue set together in RabbitMQ 4.0. An unknown type has none.
+    /// Fails with a policy whose match is undecided.
     pub(crate) fn merged(
         &self,
         name: &ShortStr<'_>,
         queue_type: &str,
-    ) -> Result<Table<'static>, Undecided> {
+    ) -> Result<Table<'static>, &Policy> {
         let mut types = Version::V4_0.queue_types().iter();
         let Some(rules) = types.find(|rules| rules.name == queue_type) else {
             return Ok(Table::EMPTY);
         };
-        let applied = self.of_queue(name, rules)?;
+        let applied = self.of_queue(name, rules);
+        if let Some(policy) = applied.undecided {
+            return Err(policy);
+        }
 
         let mut merged = Table::EMPTY;
         for (key, _) in applied.users.into_iter().chain(applied.operators).flatten() {
@@ -203,50 +180,39 @@ impl Policies {
     }
 
     /// The alternate exchange that policies give to an exchange.
-    pub(super) fn alternate(
-        &self,
-        name: &ShortStr<'_>,
-    ) -> Result<Option<ShortStr<'static>>, Undecided> {
+    pub(super) fn alternate(&self, name: &ShortStr<'_>) -> Option<ShortStr<'static>> {
         // No other key has an effect on exchanges, so without this key no match can matter.
         if !self.has_alternates {
-            return Ok(None);
+            return None;
         }
         let applied = self.applied(name, |policy| {
             matches!(&*policy.apply_to, "all" | "exchanges")
-        })?;
-        let alternate = applied.value("alternate-exchange");
-        Ok(alternate.and_then(|alternate| alternate.as_str()?.to_owned().try_into().ok()))
+        });
+        let alternate = applied.value("alternate-exchange")?;
+        alternate.as_str()?.to_owned().try_into().ok()
     }
 
-    fn applied(
-        &self,
-        name: &ShortStr<'_>,
-        applies: impl Fn(&Policy) -> bool,
-    ) -> Result<Applied<'_>, Undecided> {
-        if self.users.policies.is_empty() && self.operators.policies.is_empty() {
-            return Ok(Applied::default());
-        }
-        let mut matcher = Matcher::new(name.as_bytes());
-        let mut skipped = None;
-        let mut on_undecided = |undecided| match self.matching.on_undecided {
-            OnUndecided::Refuse => Err(undecided),
-            OnUndecided::SkipPolicy => {
-                skipped.get_or_insert(undecided);
-                Ok(())
-            }
-        };
+    fn applied(&self, name: &ShortStr<'_>, applies: impl Fn(&Policy) -> bool) -> Applied<'_> {
+        let matcher = Matcher::new(name.as_bytes());
+        let mut undecided = None;
         let [users, operators] = [&self.users, &self.operators]
-            .map(|sort| sort.best(&mut matcher, &applies, &mut on_undecided));
+            .map(|sort| sort.best(&matcher, &applies, &mut undecided));
 
-        self.matching.count(matcher.steps());
-        if let Some(undecided) = skipped {
-            self.matching.warn(undecided.warning(name));
+        if let Some(policy) = undecided {
+            let text = format!(
+                "it takes too long to match the pattern of {} '{}' against '{name}', so that policy is skipped",
+                policy.sort(),
+                policy.name
+            );
+            // The program shows this target without `--log`.
+            tracing::warn!(target: "amqp_broker::definitions", "{}", printable(&text));
         }
-        Ok(Applied {
-            users: users?,
-            operators: operators?,
+        Applied {
+            users,
+            operators,
+            undecided,
             ..Applied::default()
-        })
+        }
     }
 }
 
@@ -263,25 +229,23 @@ impl Ranking {
         self.policies.insert(rank, policy);
     }
 
-    /// The definition that counts.
-    fn best(
-        &self,
-        matcher: &mut Matcher<'_>,
+    /// The definition that counts. Like RabbitMQ, this skips a policy whose match exceeds its bound,
+    /// and notes the first one in `undecided`.
+    fn best<'p>(
+        &'p self,
+        matcher: &Matcher<'_>,
         applies: impl Fn(&Policy) -> bool,
-        mut on_undecided: impl FnMut(Undecided) -> Result<(), Undecided>,
-    ) -> Result<Option<&Table<'static>>, Undecided> {
+        undecided: &mut Option<&'p Policy>,
+    ) -> Option<&'p Table<'static>> {
         for policy in self.policies.values().rev() {
             match matcher.test(&policy.pattern) {
                 Verdict::NoMatch => {}
                 _ if !applies(policy) => {}
-                Verdict::Match => return Ok(Some(&policy.definition)),
-                Verdict::Undecided => on_undecided(Undecided {
-                    policy: policy.name.clone(),
-                    is_operators: policy.is_operators,
-                })?,
+                Verdict::Match => return Some(&policy.definition),
+                Verdict::Undecided => _ = undecided.get_or_insert(policy),
             }
         }
-        Ok(None)
+        None
     }
 }
 

@@ -122,7 +122,6 @@ impl<S: Subscriber> VirtualHost<S> {
         let rules = subject.check_new(&declare, &self.permitted)?;
         let owner = declare.exclusive.then_some(client.connection);
         let applied = self.policies.of_queue(&name, rules);
-        let applied = applied.map_err(|undecided| undecided.refusal("queue", &name))?;
         let settings = Settings::new(rules, declare, applied);
         let memory = self.topology.add_topology(settings.cost())?;
         let id = QueueId(self.next_id);

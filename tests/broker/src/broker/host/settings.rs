@@ -254,7 +254,7 @@ mod tests {
         assert_eq!(merged.get_i64("target-group-size"), Some(5));
 
         let [_, quorum, _] = Version::V4_3.queue_types();
-        let applied = policies.of_queue(&declared.queue, quorum).unwrap();
+        let applied = policies.of_queue(&declared.queue, quorum);
         let retry = Settings::new(quorum, declared, applied).retry.unwrap();
         assert_eq!(retry.step, Duration::from_millis(5));
     }

@@ -578,7 +578,7 @@ fn policies_and_arguments_meet_as_on_rabbitmq() {
         };
         assert_eq!(world.host.add_policy(policy), Ok(vec![]));
     }
-    assert_eq!(world.host.apply_policies_to_exchanges(), []);
+    world.host.apply_policies_to_exchanges();
     let quorum = table! { "x-queue-type" => "quorum", "x-max-length" => 9, "x-overflow" => "reject-publish" };
     for (name, arguments, kept) in [
         ("a", table! {}, "1234"),

@@ -1,3 +1,5 @@
+use std::time::Instant;
+
 use super::{Compiler, Matcher, PatternError, Verdict};
 
 fn verdict(pattern: &str, name: &str) -> Verdict {
@@ -34,6 +36,10 @@ const AS_ON_RABBITMQ: &[(&str, &str, &str)] = &[
     (r"^\Qa.b\E+$", "a.bb", "axb"),
     (r"(?x) ^ a \  b # c", "a b", "ab"),
     (r"^(?<n>a(?i)b)c(?#d)", "aBc", "aBC"),
+    (r"^(a|b)(?1)$", "ab", "ac"),
+    (r"^(<)?a(?(1)>)$", "<a>", "<a"),
+    (r"^\p{Lu}", "A", "a"),
+    (r"^a\{,2}[{,2}]\Q{,2}", "a{,2}2{,2}", "aa"),
 ];
 
 #[test]
@@ -44,14 +50,16 @@ fn patterns_match_as_on_rabbitmq() {
     }
 }
 
+/// The answers are those of RabbitMQ 4.0.
 #[test]
-fn what_only_regex_lite_reads_still_matches() {
-    for (pattern, name) in [
-        (r"^\u00e9$", "é"),
-        (r"\x{20AC}", "€"),
-        ("^a{2}{2}$", "aaaa"),
+fn a_hyphen_after_a_set_is_a_plain_hyphen() {
+    for (pattern, matching, other) in [
+        (r"^orders[\w-.]+$", "orders-eu.1", "orders,"),
+        (r"^é[a-c\d-z][[:alpha:]-_]$", "é--", "éy-"),
+        (r"^[^]\d-z]", "y", "-"),
+        (r"^[\d-\s]\Q[\w-.]", r"-[\w-.]", "-a"),
     ] {
-        let verdicts = [name, "aaa"].map(|name| verdict(pattern, name));
+        let verdicts = [matching, other].map(|name| verdict(pattern, name));
         assert_eq!(verdicts, [Verdict::Match, Verdict::NoMatch], "{pattern}");
     }
 }
@@ -59,34 +67,37 @@ fn what_only_regex_lite_reads_still_matches() {
 #[test]
 fn a_pattern_that_cannot_be_matched_faithfully_is_unsupported() {
     let deep = format!("{}{}", "(".repeat(10_000), ")".repeat(10_000));
+    let unlimited = "(*UTF)(*LIMIT_MATCH=9999999)a";
     for pattern in [
-        "(",
-        "[a",
-        "*",
-        "\\",
-        r"(a)(?1)",
-        r"\p{L}",
-        "(*ACCEPT)",
-        "a{,2}",
-        &deep,
+        "(", "[a", "*", "\\", r"\u00e9", r"[a-\w-]", "a{,2}", unlimited, &deep,
     ] {
         let error = Compiler::default().policy(pattern).unwrap_err();
         assert!(matches!(error, PatternError::Unsupported(_)), "{pattern}");
     }
 }
 
+/// The match takes about 2.5 times 2^length steps.
 #[test]
-fn only_a_match_that_must_backtrack_can_be_undecided() {
-    let name = format!("{}!", "a".repeat(200));
-    for (pattern, expected) in [
-        (r"^(a+)+$", Verdict::NoMatch),
-        (r"^(a|(?=a)a)+$", Verdict::Undecided),
-        // This one hardly backtracks, and scans the name for each byte of each scan.
-        (
-            r"(?:(?=(?:(?=(?:(?=.*!).)*+).)*+).)*+\d",
-            Verdict::Undecided,
-        ),
-    ] {
-        assert_eq!(verdict(pattern, &name), expected, "{pattern}");
+fn a_match_of_more_than_50_000_steps_is_undecided() {
+    for (length, expected) in [(13, Verdict::NoMatch), (16, Verdict::Undecided)] {
+        let name = format!("{}!", "a".repeat(length));
+        assert_eq!(verdict("^(a+)+$", &name), expected, "{length}");
     }
+}
+
+#[test]
+fn no_pattern_runs_after_the_time_for_a_name() {
+    let pattern = Compiler::default().policy("a").unwrap();
+    let (name, deadline) = (b"a", Instant::now());
+    assert_eq!(
+        Matcher { name, deadline }.test(&pattern),
+        Verdict::Undecided
+    );
+}
+
+/// The library of the system has another version on each machine. The README names this one.
+#[test]
+fn pcre2_is_the_copy_that_comes_with_the_crate() {
+    let pattern = "^(?(VERSION=10.46)same|other)$";
+    assert_eq!(verdict(pattern, "same"), Verdict::Match);
 }
