@@ -207,8 +207,8 @@ impl Text {
     pub(super) fn refused_construct(when: String, construct: &Construct, by: RegexLibrary) -> Self {
         Self {
             when,
-            before: format!("{} is read as {}", construct.text, construct.meaning),
-            now: format!("{by} refuses it"),
+            before: format!("{} is accepted", construct.text),
+            now: format!("{by} refuses it: {}", construct.reason),
         }
     }
 }

@@ -79,8 +79,9 @@ async fn v4_3_loses_what_the_report_says_and_nothing_after_the_remedies() {
         assert!(!after.kinds().contains(&kind), "{}", after.text);
     }
     assert_eq!(
-        before.only("answer:pattern-syntax", "before"),
-        r"\w-. is read as a plain hyphen, which is \- in both"
+        before.only("answer:pattern-syntax", "now"),
+        "PCRE2 (Erlang 28 and later) refuses it: error compiling pattern at offset 11: \
+        invalid range in character class"
     );
     assert!(!after.kinds().contains(&"answer:pattern-syntax"));
     let lines = "now:    dropped after 1 delivery: it arrives with a count of 21, and the limit is \

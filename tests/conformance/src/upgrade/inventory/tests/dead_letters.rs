@@ -229,7 +229,7 @@ fn an_alternate_exchange_is_followed_as_the_broker_does() {
         ("amq.direct", json!([alternate("direct", "amq.fanout")]), &[]),
         ("amq.match", json!([alternate("match", "amq.fanout")]), &[]),
         ("amq.missing", json!([alternate("missing", "amq.fanout")]), &[UNROUTABLE]),
-        ("x", json!([alternate(r"^\p{Ll}$", "amq.fanout")]), &[UNROUTABLE, "messages:undecided-policy"]),
+        ("x", json!([alternate("^x{,1}$", "amq.fanout")]), &[UNROUTABLE, "messages:undecided-policy"]),
         ("amq.direct", json!([alternate("direct", "gone"), alternate("direct", "amq.fanout")]), &[tie]),
     ];
     for (exchange, mut policies, expected) in rows {
