@@ -145,6 +145,15 @@ fn definitions_are_read_as_editors_and_shells_save_them() {
 }
 
 #[test]
+fn definitions_in_utf16_need_their_byte_order_mark() {
+    for unit in [u16::to_le_bytes, u16::to_be_bytes] {
+        let file = Vec::from_iter(DEFINITIONS.encode_utf16().flat_map(unit));
+        let error = Topology::from_definitions(file, "shop").unwrap_err();
+        assert!(matches!(error, DefinitionsError::Encoding), "{error}");
+    }
+}
+
+#[test]
 fn definitions_give_what_a_client_may_declare_in_one_virtual_host() {
     let binding = |source: &str, queue: &str| -> Value {
         json!({ "vhost": "/", "source": source, "destination": queue, "destination_type": "queue" })

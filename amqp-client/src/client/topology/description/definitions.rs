@@ -1,6 +1,5 @@
 //! Reads a topology from RabbitMQ's definitions.json.
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use amqp_codec::{Table, Value, short};
@@ -148,8 +147,12 @@ impl File {
         if bytes.len() > MAX_LEN {
             return Err(DefinitionsError::TooLarge { len: bytes.len() });
         }
-        let text: Cow<'_, str> = decode(bytes).ok_or(DefinitionsError::Encoding)?;
-        let text: &str = text.trim_start_matches('\u{feff}');
+        // A byte order mark can select UTF-16. Zeros are those of UTF-16 without one, or of UTF-32.
+        let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+        if is_malformed || text.contains('\0') {
+            return Err(DefinitionsError::Encoding);
+        }
+        let text = text.trim_start_matches('\u{feff}');
         // serde would quote a file that is one string, with the password hashes in it.
         if !text.trim_ascii_start().starts_with('{') {
             return Err(DefinitionsError::NotDefinitions);
@@ -190,20 +193,6 @@ impl File {
             }
         }
     }
-}
-
-/// Windows PowerShell writes UTF-16 when it redirects output to a file.
-fn decode(bytes: &[u8]) -> Option<Cow<'_, str>> {
-    let unit: fn([u8; 2]) -> u16 = match bytes {
-        [0xFF, 0xFE, ..] => u16::from_le_bytes,
-        [0xFE, 0xFF, ..] => u16::from_be_bytes,
-        _ => return str::from_utf8(bytes).ok().map(Cow::Borrowed),
-    };
-    let (pairs, []) = bytes.as_chunks::<2>() else {
-        return None;
-    };
-    let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-    String::from_utf16(&units).ok().map(Cow::Owned)
 }
 
 #[derive(Deserialize)]

@@ -1,6 +1,5 @@
 //! The file as a whole: its encoding, its lists and its virtual hosts.
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use amqp_codec::{Array, ShortStr, Table, Value};
@@ -111,29 +110,17 @@ fn parse(json: &[u8]) -> Result<Object, DefinitionsError> {
     if json.len() > Builder::DEFINITIONS_MAX {
         return Err(DefinitionsError::TooLarge);
     }
-    // Zeros are those of UTF-16 without a byte order mark, or of UTF-32.
-    let text = decode(json).filter(|text| !text.contains('\0'));
-    let text = text.ok_or(DefinitionsError::Encoding)?;
+    // A byte order mark can select UTF-16. Zeros are those of UTF-16 without one, or of UTF-32.
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(json);
+    if is_malformed || text.contains('\0') {
+        return Err(DefinitionsError::Encoding);
+    }
     let text = text.trim_start_matches('\u{feff}');
     if !text.trim_ascii_start().starts_with('{') {
         let cause = "the file is empty, or begins with something else than `{`, such as a comment";
         return Err(DefinitionsError::Malformed(cause.to_owned()));
     }
     Object::parse(text).map_err(DefinitionsError::Malformed)
-}
-
-/// Windows PowerShell writes UTF-16 when it redirects output to a file.
-fn decode(bytes: &[u8]) -> Option<Cow<'_, str>> {
-    let unit: fn([u8; 2]) -> u16 = match bytes {
-        [0xFF, 0xFE, ..] => u16::from_le_bytes,
-        [0xFE, 0xFF, ..] => u16::from_be_bytes,
-        _ => return str::from_utf8(bytes).ok().map(Cow::Borrowed),
-    };
-    let (pairs, []) = bytes.as_chunks::<2>() else {
-        return None;
-    };
-    let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-    String::from_utf16(&units).ok().map(Cow::Owned)
 }
 
 impl Reader<'_> {
