@@ -160,13 +160,16 @@ fn a_profile_is_read_as_windows_saves_it() {
         let profile = amqp_conformance::Profile::load(&file.path().to_string_lossy(), &[]);
         profile.map_or_else(|error| error.to_string(), |profile| profile.broker)
     };
-    for mark in ["\u{feff}", ""] {
-        let text = format!("{mark}broker = 'é🐇'\r\n");
-        assert_eq!(load(text.as_bytes()), "é🐇");
-        for order in [u16::to_le_bytes, u16::to_be_bytes] {
-            let bytes: Vec<u8> = text.encode_utf16().flat_map(order).collect();
-            assert_eq!(load(&bytes), "é🐇");
-            assert!(load(&bytes[..9]).contains("not valid UTF-16: save it as UTF-8"));
+    let plain = "broker = 'é🐇'\r\n";
+    let marked = format!("\u{feff}{plain}");
+    assert_eq!(load(plain.as_bytes()), "é🐇");
+    assert_eq!(load(marked.as_bytes()), "é🐇");
+    for order in [u16::to_le_bytes, u16::to_be_bytes] {
+        let utf16 = |text: &str| Vec::from_iter(text.encode_utf16().flat_map(order));
+        assert_eq!(load(&utf16(&marked)), "é🐇");
+        assert!(load(&utf16(&marked)[..9]).contains("line 1 is not valid UTF-16"));
+        for unmarked in [plain, "broker = 'ASCII'"] {
+            assert!(load(&utf16(unmarked)).contains("line 1 is not valid UTF-8: save the file"));
         }
     }
     let latin = load(b"\nbroker = '\xe9'");
