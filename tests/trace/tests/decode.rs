@@ -235,7 +235,8 @@ fn names_what_follows_a_proxy_header() {
 fn a_malformed_proxy_header_is_an_invalid_frame() {
     for stream in proxy_headers::malformed() {
         let error = format!(
-            "unknown frame type {} at offset 0 (501 FRAME_ERROR)",
+            "unknown frame type {} at offset 0 (501 FRAME_ERROR); \
+             if the input is compressed or a hex dump, convert it to plain bytes first",
             stream[0]
         );
         assert_eq!(failure(&stream, &[]), (String::new(), error));

@@ -32,6 +32,7 @@ use thiserror::Error;
 
 pub use file::{first_time, is_capture};
 pub use proxy_header::ProxyHeader;
+pub use search::is_tls;
 
 /// How long a connection waits for a segment that is late, or for the bytes that show where a frame begins. The times
 /// in the capture are the clock.

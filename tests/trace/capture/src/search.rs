@@ -100,6 +100,6 @@ pub(crate) fn is_plausible(frame: &RawFrame<'_>) -> bool {
 }
 
 /// Whether the bytes begin with the header of a TLS record: its type, version and length (RFC 8446, 5.1).
-pub(crate) fn is_tls(bytes: &[u8]) -> bool {
+pub fn is_tls(bytes: &[u8]) -> bool {
     matches!(bytes, [20..=23, 3, 0..=4, 0..=0x48, _, ..])
 }

@@ -5,7 +5,7 @@ use std::io::{self, Cursor, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use amqp_capture::ProxyHeader;
+use amqp_capture::{ProxyHeader, is_tls};
 use glob::{MatchOptions, glob_with};
 
 use crate::Failure;
@@ -20,21 +20,6 @@ const SHORTEST: u64 = 7;
 const HEAD: u64 = 512 << 10;
 
 const ENCRYPTED: &str = "the stream is encrypted with TLS";
-
-/// The first bytes of each format, its name, and a command that unpacks it.
-const COMPRESSIONS: [(&[u8], &str, &str); 11] = [
-    (b"\x1f\x8b", "gzip", "zcat"),
-    (b"\x1f\x9d", "compress", "zcat"),
-    (b"\xfd7zXZ\0", "xz", "xzcat"),
-    (b"\x5d\0\0", "lzma", "xzcat"),
-    (b"BZh", "bzip2", "bzcat"),
-    (b"\x28\xb5\x2f\xfd", "zstd", "zstdcat"),
-    (b"\x04\x22\x4d\x18", "lz4", "lz4cat"),
-    (b"LZIP", "lzip", "lzip -dc"),
-    (b"\x89LZO", "lzop", "lzop -dc"),
-    (b"PK\x03\x04", "zip", "unzip -p"),
-    (b"7z\xbc\xaf\x27\x1c", "7-Zip", "7z x -so"),
-];
 
 pub(crate) type Source = Box<dyn Read + Send>;
 
@@ -155,7 +140,7 @@ fn with_first_time(path: &Path) -> Result<(Option<Duration>, Part), Failure> {
     // The newest file is empty until tcpdump flushes it.
     if !start.is_empty() && !amqp_capture::is_capture(&start) {
         return Err(Failure::Unreadable(
-            "this is no capture, and only captures can be read together",
+            "this is no capture, and only captures can be read together: unpack a compressed one first",
         ));
     }
     let part: Part = match path.is_file() && !is_stdin(path) {
@@ -177,11 +162,6 @@ fn peek(path: &Path, length: u64) -> Result<(Vec<u8>, Source), Failure> {
     };
     let mut start: Vec<u8> = Vec::new();
     source.by_ref().take(length).read_to_end(&mut start)?;
-    for (magic, format, command) in COMPRESSIONS {
-        if start.starts_with(magic) {
-            return Err(Failure::Compressed { format, command });
-        }
-    }
     match unreadable(&start) {
         Some(reason) => Err(Failure::Unreadable(reason)),
         None => Ok((start.clone(), put_back(start, source))),
@@ -199,21 +179,6 @@ fn unreadable(start: &[u8]) -> Option<&'static str> {
         [b'\r', b'\n', b'\r', b'\r', ..] | [b'\n', b'\r', b'\n', ..] => {
             "the capture is damaged: its line ends were converted, so copy it again as a binary file"
         }
-        _ if is_hex_dump(start) => {
-            "the input looks like a hex dump: convert it to bytes first, with `xxd -r`, with `xxd -r -p` \
-             if it has only digits, or with `text2pcap` if it shows packets"
-        }
         _ => return None,
     })
-}
-
-fn is_tls(start: &[u8]) -> bool {
-    matches!(start, [20..=23, 3, 0..=4, ..])
-}
-
-/// Dumps begin with an offset, a time or the digits themselves, as in `41 4d`, `0x41,` or `\x41`.
-fn is_hex_dump(start: &[u8]) -> bool {
-    let fits = |byte: &u8| byte.is_ascii_hexdigit() || b" \t\r\n:,-x\\".contains(byte);
-    let start: &[u8] = &start[..start.len().min(SHORTEST as usize)];
-    start.iter().all(fits) && start.iter().filter(|byte| byte.is_ascii_hexdigit()).count() >= 2
 }

@@ -93,13 +93,8 @@ enum Failure {
     OtherProtocol(&'static str),
     #[error("{0}")]
     Unreadable(&'static str),
-    #[error(
-        "the input is compressed with {format}: unpack it first, as in `{command} FILE | amqp-decode`"
-    )]
-    Compressed {
-        format: &'static str,
-        command: &'static str,
-    },
+    #[error("{0} ({code}); if the input is compressed or a hex dump, convert it to plain bytes first", code = .0.reply_code())]
+    FirstFrame(DecodeError),
     #[error("the input is a file, not a URI: amqp-trace watches a live broker")]
     Uri,
     #[error("{0:?}: {1}")]
@@ -133,7 +128,7 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
     match input::open(&arguments.files)? {
         Input::Capture(parts) => capture::run(arguments, parts),
         Input::Stream(_) if arguments.summary => Err(Failure::Unreadable(
-            "a summary needs both directions, so the input must be a pcap or pcapng file",
+            "a summary needs both directions, so the input must be a pcap or pcapng file, without compression",
         )),
         Input::Stream(source) => stream::run(arguments, source, io::stdout().lock()),
     }

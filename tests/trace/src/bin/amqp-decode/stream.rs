@@ -74,6 +74,7 @@ impl<W: Write> Stream<'_, W> {
                     {
                         return Ok(0);
                     }
+                    Err(error) if self.offset == 0 => return Err(Failure::FirstFrame(error)),
                     Err(error) => return Err(Failure::Decode(error.shifted(self.offset))),
                 },
             };
