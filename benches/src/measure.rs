@@ -156,25 +156,12 @@ impl Load {
 /// Those of `measure`.
 pub fn per_message(
     count: u64,
-    measure: impl FnMut(u64) -> Result<u64, Failure>,
-) -> Result<f64, Failure> {
-    per_message_between(count, 2 * count, measure)
-}
-
-/// The same, of runs with `few` and with `many` messages: where what they cost differs from run to run, the fewer the
-/// few are, the less of that is in it.
-///
-/// # Errors
-/// Those of `measure`.
-pub fn per_message_between(
-    few: u64,
-    many: u64,
     mut measure: impl FnMut(u64) -> Result<u64, Failure>,
 ) -> Result<f64, Failure> {
-    let of_few = measure(few)?;
-    let of_many = measure(many)?;
+    let of_few = measure(count)?;
+    let of_many = measure(2 * count)?;
     // If a message costs next to nothing, the difference between two runs can be larger.
-    Ok(of_many.saturating_sub(of_few) as f64 / (many - few) as f64)
+    Ok(of_many.saturating_sub(of_few) as f64 / count as f64)
 }
 
 /// The tool that counts system calls.

@@ -36,10 +36,9 @@ fn run(program: &str, address: SocketAddr, args: &str, count: u64) -> Result<Rep
 }
 
 fn does(program: &str, work: &str) -> bool {
-    let has = |words: [&str; 2]| words.iter().any(|word| work.contains(word));
     match program {
-        BARE => !has(["tasks", "worker"]),
-        _ => !(program.ends_with("load-client") && has(["unconfirmed", "--ack-every"])),
+        BARE => !work.contains("tasks") && !work.contains("worker"),
+        _ => !(program.ends_with("load-client") && work.contains("--ack-every")),
     }
 }
 
@@ -49,9 +48,6 @@ fn every_client_has_every_message_taken() {
         ("confirmed", 1, 2_000),
         ("confirmed", 100, 2_000),
         ("tasks --window 7", 1, 200),
-        ("in-turn", 1, 20),
-        ("unconfirmed", 1, 200),
-        ("unconfirmed --size 200000", 1, 20),
     ] {
         for client in CLIENTS.iter().filter(|client| does(client, work)) {
             let config = Config {
@@ -64,7 +60,7 @@ fn every_client_has_every_message_taken() {
             assert_eq!(broker.published(), count + 30, "{client} {work}");
             assert!(report.broker_cpu_ns.is_some() && report.sleeps.is_some());
             // A bare channel reads no clock where its instructions are counted.
-            let is_timed = work == "in-turn" || (*client != BARE && !work.starts_with("un"));
+            let is_timed = *client != BARE;
             assert_eq!(report.latency.is_some(), is_timed, "{client} {work}");
         }
     }
@@ -122,7 +118,6 @@ fn what_is_delivered_is_consumed() {
     for (work, count) in [
         ("consume --size 0", 500),
         ("consume --ack-every 100", 500),
-        ("consume --ack-every 0", 500),
         ("consume --size 200000", 20),
         ("worker", 500),
     ] {

@@ -7,16 +7,12 @@ use amqp_client::codec::ShortStr;
 use amqp_client::config::Tls;
 use amqp_client::{
     Channel, Confirm, ConfirmChannel, ConfirmOptions, ConnectOptions, Connection, Consume, Outcome,
-    Overflow,
 };
 
 use super::messages::Messages;
 use super::publisher::in_flight;
 use super::{Failure, Meter, Options, Work};
 use crate::workload::{ATTEMPT_HEADER, CONFIRM_TIMEOUT};
-
-/// The most bytes that wait for a consumer without acks.
-const BUDGET: usize = 1 << 20;
 
 /// Does the work of the options.
 ///
@@ -26,8 +22,7 @@ pub async fn run(options: &Options, meter: &Meter) -> Result<(), Failure> {
     let connection = Connection::open(connect_options(options)?).await?;
     let channel = connection.open_channel().await?;
     match options.work {
-        Work::Confirmed | Work::InTurn => confirmed(channel, options, meter).await?,
-        Work::Unconfirmed => unconfirmed(channel, options, meter).await?,
+        Work::Confirmed => confirmed(channel, options, meter).await?,
         Work::Consume => consume(channel, options, meter).await?,
         Work::Tasks | Work::Worker | Work::Fill => return options.not_done(),
     }
@@ -53,14 +48,7 @@ async fn confirmed(channel: Channel, options: &Options, meter: &Meter) -> Result
     let mut messages = Messages::new(options.message, options.messages())?;
     for numbers in meter.phases() {
         let count = numbers.end - numbers.start;
-        if options.work == Work::InTurn {
-            for number in numbers {
-                meter.begin(number);
-                let (key, message) = messages.next();
-                check(channel.publish("", key, message).await?.await)?;
-                meter.end(number);
-            }
-        } else if options.futures {
+        if options.futures {
             let publish = || {
                 let (key, message) = messages.next();
                 let publish = channel.publish("", key, message);
@@ -98,25 +86,8 @@ async fn windowed(
     Ok(())
 }
 
-async fn unconfirmed(channel: Channel, options: &Options, meter: &Meter) -> Result<(), Failure> {
-    let mut messages = Messages::new(options.message, options.messages())?;
-    for numbers in meter.phases() {
-        for _ in numbers {
-            let (key, message) = messages.next();
-            channel.publish("", key, message).await?;
-        }
-        // The answer comes after all earlier publishes were read.
-        channel.shared_prefetch(0).await?;
-    }
-    Ok(())
-}
-
 async fn consume(channel: Channel, options: &Options, meter: &Meter) -> Result<(), Failure> {
-    let mut consume = Consume::new(options.source()).prefetch(options.prefetch()?);
-    if options.ack_every == 0 {
-        // Without acks, only the reading limits how many deliveries arrive.
-        consume = consume.no_ack().budget(BUDGET, Overflow::StallConnection);
-    }
+    let consume = Consume::new(options.source()).prefetch(options.prefetch()?);
     let mut consumer = channel.consume(consume).await?;
     for numbers in meter.phases() {
         let count = numbers.end - numbers.start;

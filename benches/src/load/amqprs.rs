@@ -37,19 +37,7 @@ pub async fn run(options: &'static Options, meter: &'static Meter) -> Result<(),
     // The channel closes when its last handle is dropped.
     let channel = &*Box::leak(Box::new(connection.open_channel(None).await?));
     match options.work {
-        Work::Confirmed | Work::Tasks | Work::InTurn => confirmed(channel, options, meter).await?,
-        Work::Unconfirmed => {
-            let messages = options.contents();
-            for numbers in meter.phases() {
-                for number in numbers {
-                    send(channel, &messages, number).await?;
-                }
-                // The answer comes after all earlier publishes were read.
-                channel
-                    .basic_qos(BasicQosArguments::new(0, 0, false))
-                    .await?;
-            }
-        }
+        Work::Confirmed | Work::Tasks => confirmed(channel, options, meter).await?,
         Work::Consume | Work::Worker => consume(channel, options, meter).await?,
         Work::Fill => return options.not_done(),
     }
@@ -186,7 +174,7 @@ async fn consume(
         .basic_qos(BasicQosArguments::new(0, options.prefetch()?, false))
         .await?;
     let consume = BasicConsumeArguments::new(&options.source(), "")
-        .manual_ack(options.ack_every != 0)
+        .manual_ack(true)
         .finish();
     let (tag, mut messages) = channel.basic_consume_rx(consume).await?;
     for _ in 0..options.total() {

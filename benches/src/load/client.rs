@@ -34,7 +34,7 @@ pub async fn run(options: &'static Options, meter: &'static Meter) -> Result<(),
     }
     let client = Client::connect(connect_options(options)?).await?;
     match options.work {
-        Work::Confirmed | Work::Tasks | Work::InTurn => {
+        Work::Confirmed | Work::Tasks => {
             let orders = Box::leak(Box::new(Orders {
                 publisher: client.publisher(),
                 messages: options.contents(),
@@ -67,7 +67,7 @@ pub async fn run(options: &'static Options, meter: &'static Meter) -> Result<(),
             let worker = worker.concurrency(options.prefetch()?);
             worker.run(handle, meter.ended()).await?;
         }
-        Work::Unconfirmed | Work::Fill => return options.not_done(),
+        Work::Fill => return options.not_done(),
     }
     Ok(client.close().await?)
 }

@@ -39,9 +39,6 @@ where
     F: Future<Output = Result<(), Failure>> + Send + 'static,
 {
     let options = Box::leak(Box::new(crate::command_line::parse::<Options>()));
-    if options.work == Work::InTurn {
-        options.window = 1;
-    }
     if options.whole_life {
         options.warm_up = 0;
         // Generating the bodies is not the client's work.

@@ -1,4 +1,4 @@
-//! The command line that all load programs have in common; `peers/load-rabbitmq-c.c` follows a part of it.
+//! The command line that all load programs have in common.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -52,8 +52,8 @@ pub struct Options {
     /// and `load-amqp-client`.
     #[arg(long)]
     pub outgoing_bytes: Option<usize>,
-    /// Deliveries per ack; 0 to consume without acks.
-    #[arg(long, default_value_t = 1)]
+    /// Deliveries per ack.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     pub ack_every: u64,
     /// Publish from as many futures as may be in flight, each of which awaits its own confirm. Only for a bare
     /// channel of amqp-client, and for bunny-rs, which then also keeps each body.
@@ -112,10 +112,6 @@ pub enum Work {
     Confirmed,
     /// The same from many tasks, each of which awaits its confirm before its next publish.
     Tasks,
-    /// Publish without confirms; done when the broker has read all of it.
-    Unconfirmed,
-    /// Publish one message and await its confirm before the next, and say how long that takes.
-    InTurn,
     /// Consume in one task.
     Consume,
     /// Consume with handlers that run in parallel, and an ack for each delivery.
@@ -182,7 +178,7 @@ impl Options {
 
     /// Whether to ack the delivery of this number, counted from 1, or the last one.
     pub fn acks(&self, number: u64, last: u64) -> bool {
-        self.ack_every != 0 && (number.is_multiple_of(self.ack_every) || number == last)
+        number.is_multiple_of(self.ack_every) || number == last
     }
 
     /// The window as a prefetch count.

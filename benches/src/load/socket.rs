@@ -46,19 +46,7 @@ pub async fn run(options: &Options, meter: &Meter) -> Result<(), Failure> {
     };
     socket.open()?;
     match options.work {
-        Work::Confirmed | Work::Tasks | Work::InTurn | Work::Fill => {
-            socket.confirmed(options, meter)?
-        }
-        Work::Unconfirmed => {
-            let mut messages = Messages::new(options);
-            for numbers in meter.phases() {
-                for number in numbers {
-                    socket.publish(&mut messages, number)?;
-                }
-                // The answer comes after all earlier publishes were read.
-                socket.call(CHANNEL, method::BASIC_QOS, &[0; 7])?;
-            }
-        }
+        Work::Confirmed | Work::Tasks | Work::Fill => socket.confirmed(options, meter)?,
         Work::Consume | Work::Worker => socket.consume(options, meter)?,
     }
     socket.call(0, method::CONNECTION_CLOSE, &[0, 200, 0, 0, 0, 0, 0])
@@ -205,7 +193,7 @@ impl Socket {
             out.extend([0; 2]);
             wire::put_short(out, options.source().as_bytes());
             wire::put_short(out, CONSUMER_TAG);
-            out.extend([u8::from(options.ack_every == 0) << 1, 0, 0, 0, 0]);
+            out.extend([0; 5]);
         });
         // The tags of a channel count from 1.
         let (mut tag, mut missing, mut is_done) = (0, 0, false);

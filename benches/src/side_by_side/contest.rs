@@ -1,8 +1,7 @@
 //! One work done by several programs in turn.
 
 use std::env;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use super::Context;
@@ -25,12 +24,10 @@ const TRIAL: f64 = 0.2;
 #[derive(Debug)]
 pub struct Programs {
     directory: PathBuf,
-    /// Whether rabbitmq-c is installed, and its program compiled.
-    pub(super) rabbitmq_c: bool,
 }
 
 impl Programs {
-    /// Those beside this one. The one by rabbitmq-c is compiled, where that can be.
+    /// Those beside this one.
     ///
     /// # Errors
     /// When this program does not know where it is.
@@ -39,21 +36,7 @@ impl Programs {
             .parent()
             .ok_or("a program is in a directory")?
             .to_owned();
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("peers/load-rabbitmq-c.c");
-        let rabbitmq_c = Command::new("cc")
-            .args(["-O2", "-o"])
-            .arg(directory.join("load-rabbitmq-c"))
-            .arg(source)
-            .arg("-lrabbitmq")
-            .output()
-            .is_ok_and(|output| output.status.success());
-        if !rabbitmq_c {
-            eprintln!("without rabbitmq-c; to have it: apt-get install librabbitmq-dev");
-        }
-        Ok(Programs {
-            directory,
-            rabbitmq_c,
-        })
+        Ok(Programs { directory })
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
@@ -155,7 +138,6 @@ impl Contest {
                 row.cpu_ratio = Spread::of_pairs(&times.cpu, &ours.cpu);
                 row.broker_cpu_ratio = Spread::of_pairs(&times.broker_cpu, &ours.broker_cpu);
                 row.rate_ratio = Spread::of_pairs(&ours.rate, &times.rate);
-                row.p50_ratio = Spread::of_pairs(&ours.p50, &times.p50);
                 row.cpu_standing = Standing::of_pairs(&times.cpu, &ours.cpu);
                 row.rate_standing = Standing::of_pairs(&ours.rate, &times.rate);
             }
@@ -282,7 +264,6 @@ mod tests {
         };
         let programs = Programs {
             directory: PathBuf::new(),
-            rabbitmq_c: false,
         };
         let context = Context {
             programs,

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Part;
 use super::lead::{self, Lead, Time};
-use super::results::{OUR_BARE_LOOP, Row, SOCKET};
+use super::results::{OUR_BARE_LOOP, Row};
 use super::spread::short;
 use crate::load::Failure;
 
@@ -38,10 +38,8 @@ pub(super) struct Floors(BTreeMap<String, BTreeMap<String, BTreeMap<Figure, f64>
 enum Figure {
     CpuLead,
     RateLead,
-    P50Ratio,
     Instructions,
     Allocations,
-    SystemCalls,
     PeakMb,
     BareCpuLead,
     BarePeakMb,
@@ -102,14 +100,8 @@ impl Figure {
         match self {
             Figure::CpuLead => at_least("lead in CPU time", Time::Cpu.lead(rows)),
             Figure::RateLead => at_least("lead in elapsed time", Time::Elapsed.lead(rows)),
-            Figure::P50Ratio => at_most(
-                "p50 in that of a blocking socket",
-                |row| row.client == SOCKET,
-                |row| Some(row.p50_ratio?.median),
-            ),
             Figure::Instructions => at_most("instructions", Row::is_ours, |row| row.instructions),
             Figure::Allocations => at_most("allocations", Row::is_ours, |row| row.allocations),
-            Figure::SystemCalls => at_most("system calls", Row::is_ours, |row| row.system_calls),
             Figure::PeakMb => at_most("resident MB", Row::is_ours, peak_mb),
             Figure::BareCpuLead => at_least("lead of `without_message`", lead::of_bare_loop(rows)),
             Figure::BarePeakMb => at_most(

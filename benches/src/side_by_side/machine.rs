@@ -79,7 +79,7 @@ fn git(args: &[&str]) -> Option<String> {
 }
 
 /// Of what is compared, from the lock file this program was built with.
-pub(super) fn versions(rabbitmq_c: bool) -> Result<Vec<(String, String)>, Failure> {
+pub(super) fn versions() -> Result<Vec<(String, String)>, Failure> {
     #[derive(Deserialize)]
     struct Lock {
         package: Vec<Package>,
@@ -106,15 +106,6 @@ pub(super) fn versions(rabbitmq_c: bool) -> Result<Vec<(String, String)>, Failur
         .collect();
     versions.sort();
     versions.dedup();
-    if rabbitmq_c {
-        let query = ["-W", "-f", "${Version}", "librabbitmq-dev"];
-        let output = Command::new("dpkg-query").args(query).output();
-        let version = output.map_or_else(
-            |_| "unknown".into(),
-            |output| String::from_utf8_lossy(&output.stdout).into_owned(),
-        );
-        versions.push(("rabbitmq-c".into(), version));
-    }
     let rustc = Command::new("rustc").arg("--version").output()?.stdout;
     let rustc = String::from_utf8_lossy(&rustc);
     let version = rustc.split(' ').nth(1).unwrap_or("unknown");

@@ -16,7 +16,6 @@ mod results;
 mod spread;
 mod table;
 
-use std::collections::BTreeSet;
 use std::panic::catch_unwind;
 use std::path::PathBuf;
 use std::time::Instant;
@@ -53,7 +52,7 @@ pub struct Options {
     #[arg(long, default_value_t = 100)]
     pub percent: u64,
     /// Where tables, plots and raw data are written. By default the raw data goes to `target/bench`, and the rest to
-    /// `benches/results`. The pages of a quick look, of latency and of memory go to `target/bench`.
+    /// `benches/results`. The pages of a quick look go to `target/bench`.
     #[arg(long)]
     pub results: Option<PathBuf>,
     /// Of the main benchmark, measure only the works whose names contain this text, for a quick look.
@@ -69,9 +68,9 @@ pub struct Options {
 }
 
 impl Options {
-    fn pages_directory(&self, part: Part) -> PathBuf {
+    fn pages_directory(&self) -> PathBuf {
         let is_quick_look = self.percent < 100 || self.rounds < 7 || self.only.is_some();
-        let usual = if is_quick_look || !part.has_tracked_page() {
+        let usual = if is_quick_look {
             UNTRACKED
         } else {
             "benches/results"
@@ -88,7 +87,6 @@ impl Options {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Part {
     /// `Client` and five other clients, on a broker that stores nothing and on a classic queue.
-    #[value(aliases = ["publish", "consume"])]
     Targets,
     /// The same clients on a quorum queue of RabbitMQ.
     Live,
@@ -96,21 +94,12 @@ pub enum Part {
     Tls,
     /// The cost of decoding and encoding a frame.
     Codec,
-    /// The time from one publish to its confirm.
-    Latency,
-    /// Peak memory when no confirms or acks slow the sender down.
-    Memory,
     /// A message's cost with more in flight, larger bodies, or more channels, consumers or tasks.
     Growth,
 }
 
 impl Part {
     const MAIN: [Part; 3] = [Part::Targets, Part::Live, Part::Tls];
-
-    /// Whether the repository keeps its page.
-    fn has_tracked_page(self) -> bool {
-        !matches!(self, Part::Latency | Part::Memory)
-    }
 
     fn name(self) -> String {
         self.to_possible_value()
@@ -160,13 +149,8 @@ pub fn run(options: &Options) -> Result<bool, Failure> {
     if parts.iter().any(|part| !Part::MAIN.contains(part)) {
         measure::find_valgrind()?;
     }
-    let page_directories: BTreeSet<PathBuf> = parts
-        .iter()
-        .map(|part| options.pages_directory(*part))
-        .collect();
-    for directory in &page_directories {
-        std::fs::create_dir_all(directory)?;
-    }
+    let pages = options.pages_directory();
+    std::fs::create_dir_all(&pages)?;
     std::fs::create_dir_all(options.data_directory())?;
     let floors = Floors::read()?;
     let mut verdicts: Vec<bool> = Vec::new();
@@ -191,10 +175,8 @@ pub fn run(options: &Options) -> Result<bool, Failure> {
     if verdicts.is_empty() && failed.is_empty() {
         return Err(format!("no work has {:?} in its name", context.only).into());
     }
-    for directory in &page_directories {
-        report::index(directory)?;
-        eprintln!("see {}", directory.join("README.md").display());
-    }
+    report::index(&pages)?;
+    eprintln!("see {}", pages.join("README.md").display());
     if !failed.is_empty() {
         return Err(format!(
             "these parts failed, and have no new page: {}",
@@ -225,7 +207,7 @@ fn run_part(
     let holds: bool = measured.targets.iter().all(|target| target.reached);
     let results = Results::new(part, context, measured)?;
     report::write_data(&options.data_directory(), &results)?;
-    let pages: PathBuf = options.pages_directory(part);
+    let pages: PathBuf = options.pages_directory();
     plot::draw(&pages, &results.measured.plots)?;
     if part == Part::Targets {
         plot::draw_bars(&pages.join(plot::BARS), &results.measured.rows)?;

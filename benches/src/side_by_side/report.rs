@@ -38,7 +38,7 @@ pub(super) fn index(directory: &Path) -> Result<(), Failure> {
         let what = value.get_help().ok_or("a part without help")?;
         if directory.join(format!("{name}.md")).exists() {
             writeln!(page, "| [{name}]({name}.md) | {what} |")?;
-        } else if part.has_tracked_page() {
+        } else {
             writeln!(page, "| {name} (no results) | {what} |")?;
         }
     }

@@ -93,8 +93,6 @@ pub struct Row {
     pub instructions: Option<f64>,
     /// Calls of the allocator for each.
     pub allocations: Option<f64>,
-    /// System calls for each.
-    pub system_calls: Option<f64>,
     /// How often one of its threads went to sleep, for each.
     pub sleeps: Option<Spread>,
     /// The most bytes that were resident.
@@ -103,8 +101,6 @@ pub struct Row {
     pub p50_ns: Option<Spread>,
     /// All but one in a hundred took at most this, in nanoseconds.
     pub p99_ns: Option<Spread>,
-    /// Our p50 in units of its, round by round.
-    pub p50_ratio: Option<Spread>,
     /// Where we stand against it in processor time.
     pub cpu_standing: Option<Standing>,
     /// Where we stand against it in messages a second.
@@ -195,9 +191,7 @@ impl Results {
             date: String::from_utf8_lossy(&date).trim().into(),
             commit: context.commit.clone(),
             machine: Machine::this()?,
-            versions: machine::versions(
-                measured.rows.iter().any(|row| row.client == "rabbitmq-c"),
-            )?,
+            versions: machine::versions()?,
             rounds: context.rounds,
             measured,
         })

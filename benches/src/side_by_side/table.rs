@@ -185,7 +185,7 @@ fn with_standing(lead: String, standing: Option<Standing>) -> String {
 }
 
 /// The columns of [`details`].
-const DETAILS: [Column<'static, Row>; 15] = [
+const DETAILS: [Column<'static, Row>; 14] = [
     ("by", |row| Some(row.client.clone())),
     ("count", |row| Some(grouped(row.count))),
     ("seconds", |row| spread(row.seconds, 1.0)),
@@ -196,7 +196,6 @@ const DETAILS: [Column<'static, Row>; 15] = [
     ("broker's CPU µs", |row| spread(row.broker_cpu_ns, 1e-3)),
     ("instructions", |row| row.instructions.map(short)),
     ("allocations", |row| row.allocations.map(short)),
-    ("system calls", |row| row.system_calls.map(short)),
     ("p50 µs", |row| spread(row.p50_ns, 1e-3)),
     ("p99 µs", |row| spread(row.p99_ns, 1e-3)),
     ("peak MB", |row| spread(row.peak_memory, 1e-6)),

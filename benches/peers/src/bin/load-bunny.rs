@@ -22,10 +22,10 @@ async fn run(options: &'static Options, meter: &'static Meter) -> Result<(), Fai
     let connection = Connection::from_uri(&options.uri()).await?;
     let channel: Channel = connection.open_channel().await?;
     match options.work {
-        Work::Confirmed | Work::Tasks | Work::InTurn => confirmed(channel, options, meter).await?,
+        Work::Confirmed | Work::Tasks => confirmed(channel, options, meter).await?,
         Work::Consume => consume(Box::leak(Box::new(channel)), options, meter).await?,
         Work::Worker => work(channel, options, meter).await?,
-        Work::Unconfirmed | Work::Fill => return options.not_done(),
+        Work::Fill => return options.not_done(),
     }
     Ok(connection.close().await?)
 }

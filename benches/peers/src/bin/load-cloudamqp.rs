@@ -25,9 +25,9 @@ async fn run(options: &'static Options, meter: &'static Meter) -> Result<(), Fai
     let connection = Connection::connect_with_config(config).await?;
     let channel: &Channel = Box::leak(Box::new(connection.open_channel().await?));
     match options.work {
-        Work::Confirmed | Work::Tasks | Work::InTurn => confirmed(channel, options, meter).await?,
+        Work::Confirmed | Work::Tasks => confirmed(channel, options, meter).await?,
         Work::Consume | Work::Worker => consume(channel, options, meter).await?,
-        Work::Unconfirmed | Work::Fill => return options.not_done(),
+        Work::Fill => return options.not_done(),
     }
     Ok(connection.close().await?)
 }

@@ -35,8 +35,8 @@ async fn run(options: &'static Options, meter: &'static Meter) -> Result<(), Fai
         return options.not_done();
     }
     match options.work {
-        Work::Confirmed | Work::InTurn | Work::Consume => {}
-        Work::Tasks | Work::Worker | Work::Unconfirmed | Work::Fill => return options.not_done(),
+        Work::Confirmed | Work::Consume => {}
+        Work::Tasks | Work::Worker | Work::Fill => return options.not_done(),
     }
 
     // A connection uses one thread. The default pools would only make the start dearer.

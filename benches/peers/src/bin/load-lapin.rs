@@ -41,19 +41,9 @@ async fn run(options: &'static Options, meter: &'static Meter) -> Result<(), Fai
         messages: options.contents(),
     };
     match options.work {
-        Work::Confirmed | Work::Tasks | Work::InTurn => {
+        Work::Confirmed | Work::Tasks => {
             channel.confirm_select(Default::default()).await?;
             publishing::run(Box::leak(Box::new(orders())), options, meter).await?;
-        }
-        Work::Unconfirmed => {
-            let orders = orders();
-            for numbers in meter.phases() {
-                for number in numbers {
-                    orders.send(number).await?;
-                }
-                // The answer comes after all earlier publishes were read.
-                channel.basic_qos(0, Default::default()).await?;
-            }
         }
         Work::Consume | Work::Worker => consume(&channel, options, meter).await?,
         Work::Fill => return options.not_done(),
@@ -103,7 +93,6 @@ async fn consume(
         .basic_qos(options.prefetch()?, Default::default())
         .await?;
     let consume = BasicConsumeOptions {
-        no_ack: options.ack_every == 0,
         ..BasicConsumeOptions::default()
     };
     let (queue, arguments) = (options.source().into(), FieldTable::default());

@@ -2,9 +2,7 @@
 
 mod codec;
 mod growth;
-mod latency;
 mod matrix;
-mod memory;
 mod setting;
 
 use std::net::SocketAddr;
@@ -28,8 +26,6 @@ pub(super) fn run(part: Part, context: &Context) -> Result<Measured, Failure> {
     match part {
         Part::Targets | Part::Live | Part::Tls => matrix::run(part, context),
         Part::Codec => codec::run(context),
-        Part::Latency => latency::run(context),
-        Part::Memory => memory::run(context),
         Part::Growth => growth::run(context),
     }
 }
@@ -46,7 +42,6 @@ const CLIENT: Client = Client::new(OURS, "load-client");
 /// A bare channel.
 const AMQP_CLIENT: Client = Client::new(OURS, "load-amqp-client");
 const SOCKET: Client = Client::new(results::SOCKET, "load-socket");
-const RABBITMQ_C: Client = Client::new("rabbitmq-c", "load-rabbitmq-c");
 const AMQPRS: Client = Client::new("amqprs", "load-amqprs");
 const BUNNY: Client = Client::new(results::BUNNY, "load-bunny");
 const CLOUDAMQP: Client = Client::new("CloudAMQP", "load-cloudamqp");
@@ -139,11 +134,9 @@ impl Job {
         }
     }
 
-    /// All that are there.
     fn entries(&self, context: &Context, clients: &[Client]) -> Vec<Entry> {
         clients
             .iter()
-            .filter(|client| client.program != RABBITMQ_C.program || context.programs.rabbitmq_c)
             .map(|client| self.entry(context, *client))
             .collect()
     }

@@ -15,8 +15,8 @@ pub(super) fn adapt(job: &Job, client: Client) -> Option<Job> {
         // This client runs in callbacks on a thread of its own, and needs no workers of tokio.
         match job.work {
             Work::Confirmed => job.window = job.window.min(HOPF_BUFFER / (job.size + FRAMING)),
-            Work::InTurn | Work::Consume => {}
-            Work::Tasks | Work::Worker | Work::Unconfirmed | Work::Fill => return None,
+            Work::Consume => {}
+            Work::Tasks | Work::Worker | Work::Fill => return None,
         }
         return Some(job);
     }
