@@ -59,7 +59,6 @@ fn of_a_connection(connection: &Connection, channel: &ConfirmChannel) {
     send_and_sync(any::<&mut Consumer>().cancel());
 }
 
-#[expect(deprecated, reason = "`Batch::commit` is still public")]
 fn of_a_client(client: &Client) {
     send(Client::connect("amqp://localhost"));
     send_and_sync(client.declare(any()));
@@ -79,7 +78,6 @@ fn of_a_client(client: &Client) {
     send(any::<&Publisher>().publish_again(any()));
     send(any::<&FireAndForget>().publish("", "queue", any()));
     send(any::<Batch>().finish());
-    send(any::<Batch>().commit());
     send(any::<&mut Transaction>().publish("", "queue", any()));
     send(any::<&mut Transaction>().commit());
     send_and_sync(any::<&mut Subscription>().next());

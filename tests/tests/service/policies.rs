@@ -162,22 +162,3 @@ async fn a_batch_is_published_in_order_and_tells_of_each_message() {
     let why = format!("{refused:#}");
     assert!(why.contains(&code.0.to_string()), "{why}");
 }
-
-#[tokio::test]
-#[expect(deprecated, reason = "programs for released commits use these names")]
-async fn the_deprecated_names_still_work() {
-    let (broker, client) = stage().await;
-    let mut transaction = client.transaction();
-    let published = transaction.publish("", "work", message("never"));
-    published.await.unwrap();
-    transaction.roll_back();
-    assert_eq!(transaction.commit().await.unwrap().returned, []);
-
-    let mut batch = client.publisher().batch();
-    batch.add("", "work", message("tea"));
-    assert!(matches!(
-        soon("the batch", batch.commit()).await[..],
-        [Ok(_)]
-    ));
-    assert_eq!(bodies(&broker), ["tea"]);
-}
