@@ -26,6 +26,10 @@ pub(crate) fn labels(check: &str) -> Labels {
     LABELS.get(check).copied().unwrap_or_default()
 }
 
+pub(crate) fn is_built_in(check: &str) -> bool {
+    LABELS.contains_key(check)
+}
+
 pub(crate) fn is_check_of_brokers(check: &str) -> bool {
     static NAMES: LazyLock<BTreeSet<&str>> =
         LazyLock::new(|| checks::all().iter().map(|check| check.name).collect());

@@ -101,6 +101,8 @@ pub enum Source {
     /// A document of RabbitMQ, by title: `Consumer Acknowledgements and Publisher Confirms`.
     /// For what no document says, a file of its source.
     RabbitMq(&'static str),
+    /// Any other document, which reports name just as it is given: `gateway policy 1`.
+    Own(&'static str),
 }
 
 impl fmt::Display for Source {
@@ -109,6 +111,7 @@ impl fmt::Display for Source {
             Self::Spec(rule) => write!(f, "AMQP 0-9-1, {rule}"),
             Self::Text(section) => write!(f, "AMQP 0-9-1, section {section}"),
             Self::RabbitMq(title) => write!(f, "RabbitMQ, {title}"),
+            Self::Own(source) => f.write_str(source),
         }
     }
 }

@@ -8,6 +8,7 @@ mod compare;
 mod files;
 mod fuzz;
 mod generator;
+mod own_checks;
 mod pair;
 mod progress;
 mod queue_limits;
@@ -223,16 +224,21 @@ pub async fn main(
     control: Option<Control>,
     out: &mut impl Write,
 ) -> ExitCode {
-    let done = match arguments.command {
-        None => check(&arguments.run, control, out).await,
-        Some(Command::Client(arguments)) => client::check(&arguments, out).await,
-        Some(Command::Fuzz(arguments)) => fuzz::run(&arguments, out).await,
-        Some(Command::UpgradeCheck(arguments)) => upgrade::run(&arguments, out).await,
-        Some(Command::Compare(arguments)) => compare::run(&arguments, out).await,
-        Some(Command::Matrix { results, output }) => matrix(&results, &output),
-        Some(Command::Profile { result, output }) => profile(&result, output.as_deref(), out),
-        Some(Command::Document { output }) => document(output.as_deref(), out),
-    };
+    main_with_checks(arguments, Vec::new(), control, out).await
+}
+
+/// As [`main`], with further checks of brokers. They are listed, filtered, run and reported like
+/// the built-in ones, and a profile can list them. They belong to no edition, so they are never
+/// newer than a profile. The commands that repeat a failure begin with the name of this process.
+///
+/// The exit status is 2 if the name of a check is not `GROUP/NAME`, or is taken.
+pub async fn main_with_checks(
+    arguments: Arguments,
+    checks: Vec<Check>,
+    control: Option<Control>,
+    out: &mut impl Write,
+) -> ExitCode {
+    let done = execute(arguments, checks, control, out).await;
     done.unwrap_or_else(|complaint| {
         // After a hang-up, the terminal is gone.
         let _ = writeln!(
@@ -242,6 +248,30 @@ pub async fn main(
         );
         complaint.status
     })
+}
+
+async fn execute(
+    mut arguments: Arguments,
+    own: Vec<Check>,
+    control: Option<Control>,
+    out: &mut impl Write,
+) -> Result<ExitCode, Complaint> {
+    own_checks::validate(&own).map_err(Complaint::usage)?;
+    if !own.is_empty() {
+        arguments.run.common.program = own_checks::program();
+    }
+    let all = || checks::all().into_iter().chain(own).collect::<Vec<_>>();
+
+    match arguments.command {
+        None => check(&arguments.run, all(), control, out).await,
+        Some(Command::Client(arguments)) => client::check(&arguments, out).await,
+        Some(Command::Fuzz(arguments)) => fuzz::run(&arguments, out).await,
+        Some(Command::UpgradeCheck(arguments)) => upgrade::run(&arguments, out).await,
+        Some(Command::Compare(arguments)) => compare::run(&arguments, out).await,
+        Some(Command::Matrix { results, output }) => matrix(&results, &output),
+        Some(Command::Profile { result, output }) => profile(&result, output.as_deref(), out),
+        Some(Command::Document { output }) => document(&all(), output.as_deref(), out),
+    }
 }
 
 fn matrix(results: &[PathBuf], output: &Path) -> Result<ExitCode, Complaint> {
@@ -277,8 +307,12 @@ fn profile(
     write_or_print(&profile, output, out)
 }
 
-fn document(output: Option<&Path>, out: &mut impl Write) -> Result<ExitCode, Complaint> {
-    let document = report::document(&checks::all()).map_err(Complaint::usage)?;
+fn document(
+    checks: &[Check],
+    output: Option<&Path>,
+    out: &mut impl Write,
+) -> Result<ExitCode, Complaint> {
+    let document = report::document(checks).map_err(Complaint::usage)?;
     write_or_print(&document, output, out)
 }
 
@@ -354,10 +388,10 @@ fn write(path: &Path, content: impl AsRef<[u8]>) -> Result<(), Complaint> {
 /// Checks a broker.
 async fn check(
     arguments: &RunArguments,
+    all: Vec<Check>,
     control: Option<Control>,
     out: &mut impl Write,
 ) -> Result<ExitCode, Complaint> {
-    let all = checks::all();
     let plan = Plan::new(&arguments.common, &all)?;
     let (checks, left_out): (Vec<Check>, Vec<Check>) = all
         .into_iter()
@@ -466,6 +500,8 @@ fn lost_without_cause(report: &Report) -> bool {
 
 /// What a run has found out about a broker.
 struct Ran {
+    /// The checks that were selected.
+    checks: Vec<Rc<Check>>,
     report: Report,
     /// The capabilities of the extensions that it has and does not announce.
     unannounced: Vec<&'static str>,
@@ -490,7 +526,7 @@ async fn run(
     let run = async {
         let anchored = anchored(&checks, target, options).await;
         let (found, unannounced, damages) =
-            runner::run_and_learn(checks, target, profile, options, |result| {
+            runner::run_and_learn(checks.clone(), target, profile, options, |result| {
                 progress.add(result)
             })
             .await;
@@ -509,6 +545,7 @@ async fn run(
             eprint!("{}", broker.warning().unwrap_or_default());
         }
         Ran {
+            checks,
             report,
             unannounced,
             damages,

@@ -210,7 +210,7 @@ impl Profile {
         let gave_up = self
             .deviation(check)
             .is_none_or(|it| it.covers(NOT_ANNOUNCED));
-        gave_up && self.edition() < edition::TRIES_EXTENSIONS
+        gave_up && catalog::is_built_in(check) && self.edition() < edition::TRIES_EXTENSIONS
     }
 }
 

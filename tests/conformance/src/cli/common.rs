@@ -81,6 +81,9 @@ pub(super) struct Common {
     /// Shows each deviation too, not only what counts.
     #[arg(long)]
     pub(super) verbose: bool,
+    /// What the commands in a report begin with, if not `amqp-conformance`.
+    #[arg(skip)]
+    pub(super) program: Option<String>,
 }
 
 /// Every name has a slash: what has none, and no wildcard, is a group.

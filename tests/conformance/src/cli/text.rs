@@ -1,8 +1,9 @@
 //! The report for people: the causes on one screen, their details, the table, and the sum.
 
+use std::rc::Rc;
+
 use super::{Common, PASSWORD, Plan, Ran, RunArguments, advice, lost_without_cause};
-use crate::check::Level;
-use crate::checks;
+use crate::check::{Check, Level};
 use crate::edition;
 use crate::escape;
 use crate::extension::SWITCHED_OFF;
@@ -23,9 +24,10 @@ pub(super) fn text(
         unannounced,
         damages,
         queue_limits,
+        checks,
         ..
     } = ran;
-    let repeat = |result: &CheckResult| repeat(arguments, plan, target, result);
+    let repeat = |result: &CheckResult| repeat(arguments, plan, target, checks, result);
     let unexplained = report
         .incidents
         .iter()
@@ -240,10 +242,16 @@ fn sum(report: &Report) -> String {
 }
 
 /// The command that runs the check of this result again.
-fn repeat(arguments: &RunArguments, plan: &Plan, target: &Target, result: &CheckResult) -> String {
+fn repeat(
+    arguments: &RunArguments,
+    plan: &Plan,
+    target: &Target,
+    checks: &[Rc<Check>],
+    result: &CheckResult,
+) -> String {
     let (name, chopped) = result.repeated_by();
-    let check = checks::all().into_iter().find(|check| check.name == name);
-    let hurts = arguments.hurt && check.as_ref().is_some_and(|check| check.hurts);
+    let check = checks.iter().find(|check| check.name == name);
+    let hurts = arguments.hurt && check.is_some_and(|check| check.hurts);
     let is_heavy = check.is_some_and(|check| check.size.is_some());
     let filter = match is_heavy && !arguments.wants_full_size(name) {
         // The exact name would ask for the full size.
@@ -301,7 +309,8 @@ fn command(arguments: &RunArguments, target: &Target, further: Vec<String>) -> S
 
 /// A command of this program, with the options that verdicts depend on between `first` and `further`.
 pub(super) fn command_line(first: &[&str], arguments: &Common, further: Vec<String>) -> String {
-    let mut words = vec!["amqp-conformance".to_owned()];
+    let program = arguments.program.as_deref().unwrap_or("amqp-conformance");
+    let mut words = vec![program.to_owned()];
     words.extend(first.iter().map(|&word| word.to_owned()));
     words.extend(
         arguments

@@ -2,6 +2,7 @@ use std::fmt::Write as _;
 
 use serde::Deserialize;
 
+use crate::catalog;
 use crate::check::{Check, Source};
 use crate::profile::{Profile, ProfileError, SHIPPED};
 
@@ -38,13 +39,18 @@ pub fn document(checks: &[Check]) -> Result<String, ProfileError> {
             "- Rule: {} ({}; {})",
             check.rule, check.level, check.source
         );
-        let _ = writeln!(out, "- Sends: {}", check.sends);
-        let _ = writeln!(out, "- Expects: {}", check.expects);
-        let (harm, edition) = (check.labels.harm(), check.labels.since);
-        let _ = writeln!(
-            out,
-            "- Since edition {edition}. If the rule is broken, {harm}"
-        );
+        for (label, text) in [("Sends", check.sends), ("Expects", check.expects)] {
+            if !text.is_empty() {
+                let _ = writeln!(out, "- {label}: {text}");
+            }
+        }
+        if catalog::is_built_in(check.name) {
+            let (harm, edition) = (check.labels.harm(), check.labels.since);
+            let _ = writeln!(
+                out,
+                "- Since edition {edition}. If the rule is broken, {harm}"
+            );
+        }
         if let Some(extension) = check.labels.promised_by {
             let _ = writeln!(out, "- Capability: `{}`", extension.capability);
         }

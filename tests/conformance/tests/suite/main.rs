@@ -14,6 +14,7 @@ mod lost;
 mod lost_midway;
 mod neighbours;
 mod other_brokers;
+mod own_checks;
 mod policies;
 mod program;
 mod reports;

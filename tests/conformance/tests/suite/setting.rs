@@ -204,7 +204,7 @@ async fn known_failures_are_counted_and_their_profile_is_named() {
 
 #[test]
 fn the_guide_shows_the_example_as_it_is() {
-    let example = include_str!("../../examples/own_check.rs");
+    let example = include_str!("../../examples/further_checks.rs");
     let (_, code) = example.split_once("\n\n").expect("a comment comes first");
     assert!(include_str!("../../../../docs/testing-a-broker.md").contains(code));
 }
