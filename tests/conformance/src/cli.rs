@@ -23,13 +23,11 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use clap::{Args, Parser, Subcommand};
-use serde::{Deserialize, Serialize};
 
 use crate::check::Check;
 use crate::checks;
 use crate::context::PREFIX;
 use crate::control::Control;
-use crate::damage::Damages;
 use crate::escape;
 use crate::fuzz::Broker;
 use crate::input;
@@ -277,7 +275,7 @@ async fn execute(
 fn matrix(results: &[PathBuf], output: &Path) -> Result<ExitCode, Complaint> {
     let reports: Vec<Report> = results
         .iter()
-        .map(|it| read(it).map(|stored| stored.report))
+        .map(|it| read(it))
         .collect::<Result<_, _>>()?;
     write(output, report::matrix(&reports))?;
     Ok(ExitCode::SUCCESS)
@@ -288,13 +286,8 @@ fn profile(
     output: Option<&Path>,
     out: &mut impl Write,
 ) -> Result<ExitCode, Complaint> {
-    let Stored {
-        report,
-        edition,
-        queue_limits,
-        ..
-    } = read(result)?;
-    if !queue_limits.is_empty() {
+    let report = read(result)?;
+    if !report.queue_limits.is_empty() {
         eprintln!(
             "note: the queues of this run were limited, so some deviations may be due to a policy"
         );
@@ -303,7 +296,7 @@ fn profile(
         let (checks, old) = (report.results.len(), escape::line(old));
         eprintln!("note: entries of {old} are kept only for the {checks} checks in this result");
     }
-    let profile = report::first_profile_of(&report, edition).map_err(Complaint::usage)?;
+    let profile = report::first_profile(&report).map_err(Complaint::usage)?;
     write_or_print(&profile, output, out)
 }
 
@@ -328,51 +321,13 @@ fn write_or_print(
     Ok(ExitCode::SUCCESS)
 }
 
-/// What `--json` writes.
-#[derive(Serialize)]
-struct Stored<R> {
-    #[serde(flatten)]
-    report: R,
-    /// The edition of the suite that ran. The first two did not say.
-    edition: Option<u32>,
-    /// What the broker's queues have shown of limits that the run did not ask for.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    queue_limits: Vec<String>,
-    /// What has happened to messages. No command needs it back.
-    #[serde(skip_serializing_if = "Damages::is_empty")]
-    damage: Damages,
-}
-
-impl Stored<Report> {
-    /// Reads the text twice, because `flatten` would first copy all of it, at 32 bytes for each value.
-    fn parse(text: &str) -> serde_json::Result<Self> {
-        #[derive(Deserialize)]
-        struct Rest {
-            edition: Option<u32>,
-            #[serde(default)]
-            queue_limits: Vec<String>,
-        }
-        let report: Report = serde_json::from_str(text)?;
-        let Rest {
-            edition,
-            queue_limits,
-        } = serde_json::from_str(text)?;
-        Ok(Self {
-            report,
-            edition,
-            queue_limits,
-            damage: Damages::new(),
-        })
-    }
-}
-
 /// A whole run with `--chop` writes less than a tenth of this.
 const RESULT_MAX_MIB: u64 = 128;
 
-fn read(path: &Path) -> Result<Stored<Report>, Complaint> {
+fn read(path: &Path) -> Result<Report, Complaint> {
     let text: String =
         input::read(path, RESULT_MAX_MIB).map_err(|error| Complaint::file(path, error))?;
-    Stored::parse(&text).map_err(|error| {
+    serde_json::from_str(&text).map_err(|error| {
         let error = secrets::json_error(&error);
         Complaint::file(
             path,
@@ -435,12 +390,7 @@ async fn check(
     let checks = checks.into_iter().map(sized).map(Rc::new).collect();
     let ran: Ran = run(arguments, &plan, &target, checks, broker, &options).await?;
     // A disk may be full: that costs the file, not the report.
-    let written = write_files(
-        &arguments.common,
-        &ran.report,
-        &ran.queue_limits,
-        &ran.damages,
-    );
+    let written = write_files(&arguments.common, &ran.report);
     say(
         out,
         &text::text(arguments, &plan, &target, &ran, left_out.len()),
@@ -505,8 +455,6 @@ struct Ran {
     report: Report,
     /// The capabilities of the extensions that it has and does not announce.
     unannounced: Vec<&'static str>,
-    damages: Damages,
-    queue_limits: Vec<String>,
     /// What there is to say about an alarm that has stopped the run.
     alarm: Option<String>,
 }
@@ -525,21 +473,16 @@ async fn run(
     let profile = plan.profile.as_ref();
     let run = async {
         let anchored = anchored(&checks, target, options).await;
-        let (found, unannounced, damages) =
-            runner::run_and_learn(checks.clone(), target, profile, options, |result| {
-                progress.add(result)
-            })
-            .await;
+        let done = |result: &_| progress.add(result);
+        let found = runner::run_sharing_alarm(checks.clone(), target, profile, options, done).await;
         let mut report = Report {
-            broker,
-            target: target.to_string(),
             profile: arguments.common.profile.clone(),
             strict,
             seconds: began.elapsed().as_secs_f64(),
-            results: found.results,
             incidents: found.incidents,
+            ..Report::new(broker, target.to_string(), found.results)
         };
-        let queue_limits: Vec<String> = queue_limits::find(&mut report, target, options).await;
+        report.queue_limits = queue_limits::find(&mut report, target, options).await;
         if let Some(broker) = anchored {
             broker.sweep().await;
             eprint!("{}", broker.warning().unwrap_or_default());
@@ -547,9 +490,7 @@ async fn run(
         Ran {
             checks,
             report,
-            unannounced,
-            damages,
-            queue_limits,
+            unannounced: found.unannounced,
             alarm: alarm::explain(std::slice::from_ref(target), options.timeout_factor).await,
         }
     };

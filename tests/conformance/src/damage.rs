@@ -1,16 +1,8 @@
 //! What a check has found to have happened to a message.
-//!
-//! The step that finds it tells the check's record, and the report gets it beside the results.
-//! `Failure` and `CheckResult` cannot have a field for it, because programs build them field by
-//! field.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-
-/// The results with the mark "messages are at risk", by their labels.
-pub type Damages = BTreeMap<String, Damage>;
 
 /// What has happened to a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -20,14 +20,13 @@ pub const REFUSED: &str = "connection refused";
 pub const NOT_CLEANED_UP: &str = "not cleaned up";
 /// What is [found](Failure::found) when an alarm keeps a check from going on.
 pub(crate) const ALARM: &str = "the broker has an alarm";
-/// How the [detail](Failure::detail) begins if the check has accounted for all its messages.
-pub(crate) const NO_HARM: &str = "no message was harmed: ";
 /// What is expected where the broker did not survive.
 pub(crate) const GOES_ON: &str = "a broker that goes on";
 
 /// What was expected, and what came.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("expected {expected}, found {found}{}", .detail.as_ref().map(|it| format!(": {it}")).unwrap_or_default())]
+#[non_exhaustive]
 pub struct Failure {
     /// What counts this as.
     pub kind: FailureKind,

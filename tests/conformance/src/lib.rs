@@ -22,8 +22,7 @@ mod compare;
 pub mod connection;
 pub mod context;
 pub mod control;
-#[doc(hidden)]
-pub mod damage;
+mod damage;
 #[cfg(test)]
 mod digest;
 mod edition;
@@ -63,6 +62,7 @@ mod wire;
 pub use check::{Check, Level, Source, check};
 pub use connection::{Confirm, Connection, Login};
 pub use context::Context;
+pub use damage::Damage;
 pub use event::{Content, Event};
 pub use failure::{Failure, ensure, ensure_eq};
 pub use profile::Profile;

@@ -11,11 +11,9 @@ use crate::profile::{Profile, SHIPPED};
 use crate::report::{CheckResult, Report};
 use crate::verdict::{IN_PART, Verdict};
 
-/// `repeat` makes the command for the same run with one more option. `queue_limits` are those that
-/// the broker's queues have shown.
+/// `repeat` makes the command for the same run with one more option.
 pub(super) fn lines(
     report: &Report,
-    queue_limits: &[String],
     timeout_factor: f64,
     repeat: impl Fn(String) -> String,
 ) -> Vec<String> {
@@ -30,9 +28,14 @@ pub(super) fn lines(
         });
 
     let mut lines: Vec<String> = checked_in_part(report);
-    lines.extend(policy::notice(queue_limits).lines().map(str::to_owned));
+    lines.extend(
+        policy::notice(&report.queue_limits)
+            .lines()
+            .map(str::to_owned),
+    );
     // A message that a limit has dropped shows as silence too, and no wait brings it back.
-    if let Some(sign) = sign_of_slowness(report, &others).filter(|_| queue_limits.is_empty()) {
+    if let Some(sign) = sign_of_slowness(report, &others).filter(|_| report.queue_limits.is_empty())
+    {
         let factor: f64 = (timeout_factor * 4.0).min(1000.0);
         lines.push(format!(
             "{sign}. If a machine is busy or the broker is far away, try --timeout-factor {factor}."

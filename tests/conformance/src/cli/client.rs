@@ -14,8 +14,7 @@ use super::progress::Progress;
 use super::{Complaint, say, status, text};
 use crate::check::Check;
 use crate::client::{self, Run};
-use crate::damage::Damages;
-use crate::report::{self, ADAPTER, CheckResult, Evidence, Report};
+use crate::report::{self, ADAPTER, CheckResult, Report};
 use crate::verdict::Verdict;
 
 #[derive(Debug, Args)]
@@ -59,7 +58,7 @@ pub(super) async fn check(
         error = interrupt(&interrupted, &[]) => return Err(error),
     };
     // A disk may be full: that costs the file, not the report.
-    let written = write_files(common, &report, &[], &Damages::new());
+    let written = write_files(common, &report);
     say(out, &page(arguments, &report))?;
     written.map(|()| status(&report))
 }
@@ -100,13 +99,10 @@ async fn report(run: &Run<'_>, checks: &[Check], common: &Common) -> Result<Repo
         never = progress.tick() => match never {},
     };
     Ok(Report {
-        broker: client,
-        target: ADAPTER.to_owned(),
         profile: common.profile.clone(),
         strict: common.strict,
         seconds: began.elapsed().as_secs_f64(),
-        results,
-        incidents: Vec::new(),
+        ..Report::new(client, ADAPTER.to_owned(), results)
     })
 }
 
@@ -122,11 +118,8 @@ fn page(arguments: &ClientArguments, report: &Report) -> String {
         );
         text::command_line(&["client"], common, words)
     };
-    // The checks of clients state no damage.
-    let damages = Damages::new();
-    let evidence = Evidence::Stated(&damages);
-    let shown = text::shown(common, report, evidence);
-    let overview = report::text::overview(None, shown, evidence, repeat);
+    let shown = text::shown(common, report);
+    let overview = report::text::overview(None, shown, repeat);
     let unsupported = report.results.iter().filter(|it| it.is_unsupported());
     let reasons = report::count_by_found(unsupported)
         .into_iter()
@@ -143,7 +136,6 @@ fn page(arguments: &ClientArguments, report: &Report) -> String {
     text::page(
         common,
         report,
-        evidence,
         text::first_screen(&report.broker, &overview),
         repeat,
         &notes,

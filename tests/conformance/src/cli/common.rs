@@ -8,12 +8,9 @@ use clap::Args;
 use globset::{Glob, GlobSet, GlobSetBuilder};
 
 use super::files::{ResultFiles, file, no_url};
-use super::{Complaint, Stored, write};
+use super::{Complaint, write};
 use crate::check::{Check, Level};
 use crate::context::PREFIX;
-use crate::damage::Damages;
-use crate::edition;
-use crate::policy;
 use crate::profile::Profile;
 use crate::report::{self, Report};
 use crate::secrets;
@@ -121,20 +118,8 @@ pub(super) fn prepare_files(arguments: &Common, checks: &[Check]) -> Result<(), 
 }
 
 /// A file that cannot be written does not cost the others.
-pub(super) fn write_files(
-    arguments: &Common,
-    report: &Report,
-    queue_limits: &[String],
-    damages: &Damages,
-) -> Result<(), Complaint> {
-    let stored = Stored {
-        report,
-        edition: Some(edition::LATEST),
-        queue_limits: queue_limits.to_vec(),
-        damage: damages.clone(),
-    };
-    let junit = || report::junit_with_notice(report, &policy::notice(queue_limits));
-    let results: Result<(), Complaint> = arguments.files.write(&stored, junit);
+pub(super) fn write_files(arguments: &Common, report: &Report) -> Result<(), Complaint> {
+    let results = arguments.files.write(report, || report::junit(report));
     let transcripts = arguments.transcripts.as_deref().map(|directory| {
         report.results.iter().try_for_each(|result| {
             let chopped = if result.chopped { ".chopped" } else { "" };

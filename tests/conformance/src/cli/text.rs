@@ -8,7 +8,7 @@ use crate::edition;
 use crate::escape;
 use crate::extension::SWITCHED_OFF;
 use crate::incident::Incident;
-use crate::report::{self, CheckResult, Evidence, NEWER, Report, text};
+use crate::report::{self, CheckResult, NEWER, Report, text};
 use crate::target::Target;
 use crate::verdict::Verdict;
 
@@ -22,8 +22,6 @@ pub(super) fn text(
     let Ran {
         report,
         unannounced,
-        damages,
-        queue_limits,
         checks,
         ..
     } = ran;
@@ -42,19 +40,13 @@ pub(super) fn text(
             ]
         });
     let common = &arguments.common;
-    let evidence = Evidence::Stated(damages);
-    let mut overview = text::overview(
-        unexplained,
-        shown(common, report, evidence),
-        evidence,
-        repeat,
-    );
+    let mut overview = text::overview(unexplained, shown(common, report), repeat);
     if !overview.is_empty() && !target.has_default_password() {
         overview.push_str(&format!(
             "These commands take the password from the variable {PASSWORD}.\n"
         ));
     }
-    if !overview.is_empty() && !queue_limits.is_empty() {
+    if !overview.is_empty() && !report.queue_limits.is_empty() {
         overview.insert_str(0, "This broker limits its queues, so a policy may be the cause of what follows. See the last lines.\n");
     }
     let title = format!("{} at {}", report.broker, report.target);
@@ -63,33 +55,28 @@ pub(super) fn text(
         let capabilities = unannounced.join(", ");
         notes.insert(0, format!("not announced: {capabilities}; the broker has these extensions, but clients that read its capabilities will not use them"));
     }
-    let advice: Vec<String> =
-        advice::lines(report, queue_limits, common.timeout_factor, |option| {
-            repeat_all(arguments, target, option)
-        });
+    let advice: Vec<String> = advice::lines(report, common.timeout_factor, |option| {
+        repeat_all(arguments, target, option)
+    });
     let screen = first_screen(&title, &overview);
-    page(common, report, evidence, screen, repeat, &notes, &advice)
+    page(common, report, screen, repeat, &notes, &advice)
 }
 
 /// The results that the report shows one by one.
 pub(super) fn shown<'a>(
     common: &Common,
     report: &'a Report,
-    evidence: Evidence<'_>,
 ) -> impl Iterator<Item = &'a CheckResult> {
-    report
-        .results
-        .iter()
-        .filter(move |it| is_shown(common, it, evidence))
+    report.results.iter().filter(move |it| is_shown(common, it))
 }
 
-fn is_shown(common: &Common, result: &CheckResult, evidence: Evidence<'_>) -> bool {
+fn is_shown(common: &Common, result: &CheckResult) -> bool {
     match result.verdict {
         Verdict::Passed => false,
         Verdict::Unimplemented if result.found.as_deref() == Some(SWITCHED_OFF) => true,
         // Only an adapter's mistake has an expectation.
         Verdict::NotRun => result.needs().is_some() || result.expected.is_some(),
-        _ => common.verbose || result.fails(common.strict) || result.is_alarming(evidence),
+        _ => common.verbose || result.fails(common.strict) || result.is_alarming(),
     }
 }
 
@@ -102,22 +89,16 @@ pub(super) fn first_screen(title: &str, overview: &str) -> String {
 pub(super) fn page(
     common: &Common,
     report: &Report,
-    evidence: Evidence<'_>,
     first_screen: String,
     repeat: impl Fn(&CheckResult) -> String,
     notes: &[String],
     advice: &[String],
 ) -> String {
     let mut parts = vec![first_screen];
-    parts.extend(text::causes_with(
-        shown(common, report, evidence),
-        evidence,
-        |it| Some(repeat(it)),
-    ));
+    parts.extend(text::details(shown(common, report), repeat));
     parts.push(format!("{}\n", report::table(report)));
-    let deviates = |it: &&CheckResult| {
-        it.expected.is_some() && !is_shown(common, it, evidence) && !it.is_newer()
-    };
+    let deviates =
+        |it: &&CheckResult| it.expected.is_some() && !is_shown(common, it) && !it.is_newer();
     let hidden = report.results.iter().filter(deviates).count();
     if hidden > 0 {
         parts.push(format!(
@@ -125,7 +106,7 @@ pub(super) fn page(
         ));
     }
     let tolerated = |it: &&CheckResult| !common.verbose && !it.fails(common.strict);
-    let alarming = shown(common, report, evidence).filter(tolerated).count();
+    let alarming = shown(common, report).filter(tolerated).count();
     if alarming > 0 {
         parts.push(format!(
             "shown, though they do not fail the run: {alarming} checks"

@@ -8,7 +8,7 @@ use amqp_codec::{Method, MethodId, OwnedMethod, ShortStr};
 use super::Connection;
 use crate::damage::Damage;
 use crate::event::Event;
-use crate::failure::{Failure, NO_HARM, ensure_eq};
+use crate::failure::{Failure, ensure_eq};
 use crate::verify;
 
 impl Connection {
@@ -32,7 +32,7 @@ impl Connection {
             return failure;
         }
         self.record.damage.set(None);
-        failure.detail(format_args!("{NO_HARM}{reason}"))
+        failure.detail(format_args!("no message was harmed: {reason}"))
     }
 
     /// As [`Failure::unexpected`]. An unexpected delivery, confirm or return is damage.

@@ -4,6 +4,7 @@ use quick_junit::{NonSuccessKind, TestCase, TestCaseStatus, TestSuite};
 
 use super::{CheckResult, Report, failure};
 use crate::escape;
+use crate::policy;
 use crate::verdict::Verdict;
 
 /// The report as JUnit's XML: a suite for each group. What is no failure and no pass either counts as skipped, and says
@@ -12,14 +13,7 @@ use crate::verdict::Verdict;
 /// # Errors
 /// The XML cannot be written.
 pub fn junit(report: &Report) -> Result<String, quick_junit::SerializeError> {
-    junit_with_notice(report, "")
-}
-
-/// The text of each failure begins with the notice.
-pub(crate) fn junit_with_notice(
-    report: &Report,
-    notice: &str,
-) -> Result<String, quick_junit::SerializeError> {
+    let notice = policy::notice(&report.queue_limits);
     let mut whole = quick_junit::Report::new(escape::line(&report.broker));
     whole.set_time(Duration::from_secs_f64(report.seconds));
     for group in report.groups() {
@@ -30,7 +24,7 @@ pub(crate) fn junit_with_notice(
                 .results
                 .iter()
                 .filter(of_group)
-                .map(|result| case(result, report.strict, notice)),
+                .map(|result| case(result, report.strict, &notice)),
         );
         whole.add_test_suite(suite);
     }

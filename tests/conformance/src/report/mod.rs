@@ -2,11 +2,11 @@
 
 mod breaches;
 mod document;
-mod evidence;
 mod html;
 mod junit;
-mod old_results;
 mod profile;
+mod risk;
+mod stored;
 pub(crate) mod text;
 
 use std::collections::BTreeMap;
@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog;
 use crate::check::{Check, Level};
-use crate::damage::Damages;
+use crate::damage::Damage;
+use crate::edition;
 use crate::ending::{Ended, Ending};
 use crate::event::END;
 use crate::failure::Failure;
@@ -27,12 +28,10 @@ use crate::verdict::{IN_PART, Verdict};
 
 pub(crate) use breaches::Breaches;
 pub use document::{document, summary};
-pub(crate) use evidence::{Evidence, damages, has_broken_its_rule, may_have_mark};
 pub use html::matrix;
 pub use junit::junit;
-pub(crate) use junit::junit_with_notice;
 pub use profile::first_profile;
-pub(crate) use profile::first_profile_of;
+use stored::StoredReport;
 pub use text::{causes, failure, table};
 
 /// What is found of a check that could not be set up begins with this. The name of the check that is to blame follows.
@@ -56,6 +55,7 @@ pub(crate) const ADAPTER: &str = "adapter";
 
 /// What became of a check.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct CheckResult {
     /// Its place among the checks.
     #[serde(skip)]
@@ -90,6 +90,10 @@ pub struct CheckResult {
     pub seconds: f64,
     /// What was sent and received.
     pub transcript: String,
+    /// What has happened to a message, if a check that guards messages has found that. In JSON,
+    /// the [`Report`] has it, in the map `damage`.
+    #[serde(skip)]
+    pub damage: Option<Damage>,
 }
 
 impl CheckResult {
@@ -111,8 +115,7 @@ impl CheckResult {
         profile: Option<&Profile>,
     ) -> Self {
         let mut result = Self::unexcused(order, check, failure, observed, profile);
-        let is_at_risk = Evidence::Stated(&Damages::new()).harm(&result) == Harm::Messages;
-        if is_at_risk && !result.is_listed() {
+        if result.harm() == Harm::Messages && !result.is_listed() {
             result.count_loss();
             return result;
         }
@@ -145,6 +148,7 @@ impl CheckResult {
             endings: Vec::new(),
             seconds: 0.0,
             transcript: String::new(),
+            damage: None,
         }
     }
 
@@ -209,10 +213,10 @@ impl CheckResult {
     }
 
     /// Whether people need to see it even if it does not fail the run.
-    pub(crate) fn is_alarming(&self, evidence: Evidence<'_>) -> bool {
+    pub(crate) fn is_alarming(&self) -> bool {
         let known = self.verdict == Verdict::Deviation && !self.is_newer();
         let cut_off = self.verdict == Verdict::Extension && self.found.as_deref() == Some(END);
-        let grave = cut_off || self.has_internal_error() || evidence.harm(self) == Harm::Messages;
+        let grave = cut_off || self.has_internal_error() || self.harm() == Harm::Messages;
         grave && !known && self.needs().is_none()
     }
 
@@ -380,6 +384,8 @@ pub(crate) fn label(check: &str, chopped: bool) -> String {
 
 /// A whole run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(from = "StoredReport", into = "StoredReport")]
+#[non_exhaustive]
 pub struct Report {
     /// What the broker, or the client, calls itself: product and version.
     pub broker: String,
@@ -394,11 +400,29 @@ pub struct Report {
     /// What became of each check.
     pub results: Vec<CheckResult>,
     /// The times that the broker was lost.
-    #[serde(default)]
     pub incidents: Vec<Incident>,
+    /// The edition of the suite that ran. A stored result of edition 1 or 2 does not name it.
+    pub edition: Option<u32>,
+    /// What the broker's queues have shown of limits that the run did not ask for.
+    pub queue_limits: Vec<String>,
 }
 
 impl Report {
+    /// A report of this edition of the suite, of a run that had no profile and was not strict.
+    pub fn new(broker: String, target: String, results: Vec<CheckResult>) -> Self {
+        Self {
+            broker,
+            target,
+            profile: None,
+            strict: false,
+            seconds: 0.0,
+            results,
+            incidents: Vec::new(),
+            edition: Some(edition::LATEST),
+            queue_limits: Vec::new(),
+        }
+    }
+
     /// Whether a client was checked, and not a broker.
     pub(crate) fn is_of_client(&self) -> bool {
         self.target == ADAPTER

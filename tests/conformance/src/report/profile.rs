@@ -7,24 +7,18 @@ use crate::profile::{Deviation, Profile};
 use crate::verdict::Verdict;
 
 /// A first profile of the broker, as TOML: all that it does not pass, to be gone through by a person. Against it the same
-/// run passes. Its edition is the first that has all checks of the report.
+/// run passes. It has the edition of the report.
 ///
 /// # Errors
 /// It cannot be written as TOML.
 pub fn first_profile(report: &Report) -> Result<String, toml::ser::Error> {
-    first_profile_of(report, None)
-}
-
-/// As [`first_profile`], for a report of this edition of the suite, if that is known.
-pub(crate) fn first_profile_of(
-    report: &Report,
-    edition: Option<u32>,
-) -> Result<String, toml::ser::Error> {
     let mut checks: BTreeMap<&str, Vec<&CheckResult>> = BTreeMap::new();
     for result in &report.results {
         checks.entry(&result.check).or_default().push(result);
     }
-    let edition = edition.unwrap_or_else(|| catalog::edition_of(checks.keys().copied()));
+    let edition = report
+        .edition
+        .unwrap_or_else(|| catalog::edition_of(checks.keys().copied()));
     // A check that passes in one way and fails in the other has no deviation that would hold for both.
     let deviations = checks
         .into_values()

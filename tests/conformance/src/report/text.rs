@@ -3,7 +3,7 @@ use std::fmt::Write as _;
 
 use comfy_table::{CellAlignment, Table, presets};
 
-use super::{CheckResult, Evidence, Report};
+use super::{CheckResult, Report};
 use crate::check::Level;
 use crate::escape;
 use crate::extension::NOT_ANNOUNCED;
@@ -67,12 +67,9 @@ struct Cause<'a> {
 /// What the broker does not survive comes first, then wrong behaviour, then features that are not
 /// built, each by its [`Harm`]. Of equal harm, what keeps other checks from running comes first,
 /// then an internal error, then what fails the run, then the most frequent.
-fn by_cause<'a>(
-    results: impl Iterator<Item = &'a CheckResult>,
-    evidence: Evidence<'_>,
-) -> Vec<Cause<'a>> {
+fn by_cause<'a>(results: impl Iterator<Item = &'a CheckResult>) -> Vec<Cause<'a>> {
     let (blocked, mut own): (Vec<_>, Vec<_>) = results.partition(|it| it.needs().is_some());
-    own.sort_by_cached_key(|result| evidence.harm(result));
+    own.sort_by_cached_key(|result| result.harm());
     let mut causes: Vec<Cause<'_>> = Vec::new();
     for result in own {
         let at = causes
@@ -82,7 +79,7 @@ fn by_cause<'a>(
             causes.push(Cause {
                 results: Vec::new(),
                 blocked: Vec::new(),
-                harm: evidence.harm(result),
+                harm: result.harm(),
             });
             causes.len() - 1
         });
@@ -157,10 +154,9 @@ fn cause(result: &CheckResult) -> (Verdict, Option<&str>, Option<&str>) {
 pub(crate) fn overview<'a>(
     unexplained: Option<[String; 3]>,
     results: impl Iterator<Item = &'a CheckResult>,
-    evidence: Evidence<'_>,
     repeat: impl Fn(&CheckResult) -> String,
 ) -> String {
-    let causes = by_cause(results, evidence);
+    let causes = by_cause(results);
     let entries = causes.iter().map(|it| {
         let first = it.results[0];
         let mut title = format!("{}: {}", first.word(), first.label());
@@ -199,7 +195,7 @@ pub(crate) fn overview<'a>(
         let below = causes.iter().skip(causes.len() + CAUSES - entries.len());
         let at_risk = below
             .flat_map(|cause| &cause.results)
-            .filter(|result| evidence.harm(result) == Harm::Messages);
+            .filter(|result| result.harm() == Harm::Messages);
         let labels: Vec<_> = at_risk.map(|result| result.label()).collect();
         if !labels.is_empty() {
             let line = format!("Among them, messages are at risk in {}", some_of(&labels));
@@ -212,27 +208,23 @@ pub(crate) fn overview<'a>(
 /// Results by what they have in common, the worst first: one line about all of them, then all about the first, with the
 /// end of its transcript. Checks that could not be set up are named under the check that is to blame.
 pub fn causes<'a>(results: impl Iterator<Item = &'a CheckResult>) -> Vec<String> {
-    causes_with(results, Evidence::Texts, |_| None)
+    let causes = by_cause(results);
+    causes.iter().map(|cause| one_cause(cause, None)).collect()
 }
 
-/// As [`causes`], each with the command that repeats it.
-pub(crate) fn causes_with<'a>(
+/// The same text as [`causes`] has, where each cause names the command that repeats it.
+pub(crate) fn details<'a>(
     results: impl Iterator<Item = &'a CheckResult>,
-    evidence: Evidence<'_>,
-    repeat: impl Fn(&CheckResult) -> Option<String>,
+    repeat: impl Fn(&CheckResult) -> String,
 ) -> Vec<String> {
-    let causes = by_cause(results, evidence);
-    causes
-        .iter()
-        .map(|it| one_cause(it, evidence, repeat(it.results[0])))
-        .collect()
+    let describe = |cause: &Cause<'_>| one_cause(cause, Some(repeat(cause.results[0])));
+    by_cause(results).iter().map(describe).collect()
 }
 
 fn one_cause(
     Cause {
         results, blocked, ..
     }: &Cause<'_>,
-    evidence: Evidence<'_>,
     command: Option<String>,
 ) -> String {
     let labels = |results: &[&CheckResult]| {
@@ -256,7 +248,7 @@ fn one_cause(
         lines.push(format!("{verdict}: {count} checks{what}: {names}"));
     }
     lines.extend(facts(first));
-    if let Some(damage) = evidence.damage(first) {
+    if let Some(damage) = first.damage {
         lines.push(format!("  damage    {damage}"));
     }
     if !blocked.is_empty() {
@@ -357,7 +349,7 @@ fn facts(result: &CheckResult) -> Vec<String> {
 mod tests {
     use super::*;
     use crate::checks;
-    use crate::damage::{Damage, Damages};
+    use crate::damage::Damage;
     use crate::failure::Failure;
 
     fn failed(name: &str, expected: &str, found: &str) -> CheckResult {
@@ -373,21 +365,12 @@ mod tests {
         let mut results: Vec<_> = others
             .map(|found| failed("basic.get/empty", "z", &found.to_string()))
             .collect();
-        results.push(failed(LOSS, "a", "nothing"));
-        let damages = Damages::from([(LOSS.to_owned(), Damage::Missing)]);
+        let mut loss = failed(LOSS, "a", "nothing");
+        loss.damage = Some(Damage::Missing);
+        results.push(loss);
 
-        let evidence = Evidence::Stated(&damages);
-        let screen = overview(None, results.iter(), evidence, |_| String::new());
+        let screen = overview(None, results.iter(), |_| String::new());
         let end = format!("1 more causes are below.\nAmong them, messages are at risk in {LOSS}\n");
         assert!(screen.ends_with(&end), "{screen}");
-    }
-
-    #[test]
-    fn results_without_stated_damage_are_ordered_by_their_texts() {
-        let results = [
-            failed("basic.ack/one", "redelivered true", "redelivered false"),
-            failed("basic.ack/multiple", "basic.get-ok", "basic.get-empty"),
-        ];
-        assert!(causes(results.iter())[0].starts_with("failed: basic.ack/multiple\n"));
     }
 }

@@ -28,12 +28,11 @@ use super::case::{Case, CaseKey, Ran, is_basic};
 use super::teardown::{Action, Fault};
 use super::{Found, Run};
 use crate::basics::{Defect, LAST};
-use crate::damage::Damage;
 use crate::event::SILENCE;
 use crate::failure::FailureKind;
 use crate::incident::Incident;
 use crate::profile::Profile;
-use crate::report::{Breaches, CheckResult, has_broken_its_rule, label, may_have_mark};
+use crate::report::{Breaches, CheckResult, label};
 use crate::verdict::Verdict;
 
 /// Turns the outcomes of cases into results.
@@ -156,6 +155,7 @@ impl<'a> Blame<'a> {
         Found {
             results: self.results.into_values().collect(),
             incidents,
+            unannounced: self.run.unannounced_capabilities(),
         }
     }
 
@@ -215,16 +215,16 @@ impl<'a> Blame<'a> {
         let lost_a_message = ran.lost_a_message;
 
         let mut result: CheckResult = ran.into_result(self.profile);
-        let damage = damage.filter(|_| may_have_mark(&result));
-        let is_harmful = damage.is_some() || (lost_a_message && has_broken_its_rule(&result));
+        let damage = damage.filter(|_| result.may_have_mark());
+        let is_harmful = damage.is_some() || (lost_a_message && result.has_broken_its_rule());
         let is_unlisted_harm = is_harmful && !result.is_listed();
         if is_unlisted_harm {
             result.count_loss();
         }
         let older = older.filter(|_| !is_unlisted_harm);
 
-        self.mark(culprit.as_ref().unwrap_or(&result), damage);
         if let Some(mut culprit) = culprit {
+            culprit.mark(damage);
             // Being newer than the profile is no excuse for breaking a check that it knows.
             if older.is_none() && result.verdict == Verdict::Failed {
                 self.withdraw_excuse(&mut culprit);
@@ -235,6 +235,8 @@ impl<'a> Blame<'a> {
             self.revise(&culprit);
             result.blame(&culprit);
             self.report(culprit);
+        } else {
+            result.mark(damage);
         }
         if older.is_some() && is_basic(name) {
             self.unexcused.insert(result.order, result.clone());
@@ -246,17 +248,12 @@ impl<'a> Blame<'a> {
         result
     }
 
-    /// A result keeps the first damage that it is to blame for.
-    fn mark(&self, result: &CheckResult, damage: Option<Damage>) {
-        if let Some(damage) = damage.filter(|_| has_broken_its_rule(result)) {
-            let mut damages = self.run.damages.borrow_mut();
-            damages.entry(result.order).or_insert(damage);
-        }
-    }
-
     fn withdraw_excuse(&mut self, culprit: &mut CheckResult) {
         if let Some(unexcused) = self.unexcused.remove(&culprit.order) {
-            *culprit = unexcused;
+            *culprit = CheckResult {
+                damage: culprit.damage,
+                ..unexcused
+            };
         }
     }
 

@@ -32,6 +32,13 @@ impl Run {
         outcome
     }
 
+    /// The capabilities of the extensions that the broker has turned out to have.
+    pub(super) fn unannounced_capabilities(&self) -> Vec<&'static str> {
+        let known = self.unannounced.borrow();
+        let present = known.iter().filter(|(_, has)| **has);
+        present.map(|(extension, _)| extension.capability).collect()
+    }
+
     /// The plainest check of the extension decides. It runs for this purpose if `case` is another one.
     async fn learn(self: &Rc<Self>, extension: Extension, case: &Case, passed: bool) {
         if case.check.name == extension.check {

@@ -11,9 +11,9 @@ mod refused;
 mod schedule;
 mod teardown;
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -23,14 +23,13 @@ use tokio::time::Instant;
 use crate::basics::{Defects, LAST};
 use crate::check::Check;
 use crate::control::Control;
-use crate::damage::{Damage, Damages};
 use crate::extension::Unannounced;
 use crate::failure::ALARM;
 use crate::incident::{Incident, Lost};
 use crate::preflight;
 use crate::profile::Profile;
 use crate::record::Life;
-use crate::report::{self, CheckResult};
+use crate::report::CheckResult;
 use crate::target::Target;
 #[cfg(doc)]
 use crate::verdict::Verdict;
@@ -91,11 +90,14 @@ impl Default for Options {
 
 /// What a run has found.
 #[derive(Debug, Clone, Default)]
+#[non_exhaustive]
 pub struct Found {
     /// What became of the checks, in their order.
     pub results: Vec<CheckResult>,
     /// The times that the broker was lost.
     pub incidents: Vec<Incident>,
+    /// The capabilities of the extensions that the broker has and does not announce.
+    pub unannounced: Vec<&'static str>,
 }
 
 /// Runs the checks; `done` is told of each result as soon as it is certain.
@@ -140,31 +142,17 @@ pub async fn run(
     options: &Options,
     done: impl FnMut(&CheckResult),
 ) -> Found {
-    run_and_learn(checks, &target.afresh(), profile, options, done)
-        .await
-        .0
+    run_sharing_alarm(checks, &target.afresh(), profile, options, done).await
 }
 
-/// As [`run`], for the suite's own tests.
-#[doc(hidden)]
-pub async fn run_for_damage(
-    checks: Vec<Rc<Check>>,
-    target: &Target,
-    options: &Options,
-) -> (Found, Damages) {
-    let (found, _, damages) = run_and_learn(checks, target, None, options, |_| {}).await;
-    (found, damages)
-}
-
-/// As [`run`]. Also returns the capabilities of the extensions that the broker has and does not
-/// announce, and what has happened to messages.
-pub(crate) async fn run_and_learn(
+/// As [`run`], for a caller whose own connections to the target must stop at an alarm too.
+pub(crate) async fn run_sharing_alarm(
     checks: Vec<Rc<Check>>,
     target: &Target,
     profile: Option<&Profile>,
     options: &Options,
     mut done: impl FnMut(&CheckResult),
-) -> (Found, Vec<&'static str>, Damages) {
+) -> Found {
     let cases = cases(checks, options);
     let run = Rc::new(Run {
         id: format!("{:08x}", rand::random::<u32>()),
@@ -174,7 +162,6 @@ pub(crate) async fn run_and_learn(
         begun: Cell::new(0),
         chop: Cell::new(Chop::All),
         served: Cell::new(true),
-        damages: RefCell::default(),
         gone: Cell::new(false),
         single: cases.len() == 1,
         defects: Default::default(),
@@ -200,10 +187,7 @@ pub(crate) async fn run_and_learn(
     for case in others.into_iter().chain(alone).chain(last) {
         progress.record_not_run(case, run.why());
     }
-    let there = run.unannounced.take().into_iter().filter(|(_, has)| *has);
-    let found = progress.finish();
-    let damages = report::damages(&found.results, &run.damages.borrow());
-    (found, there.map(|(it, _)| it.capability).collect(), damages)
+    progress.finish()
 }
 
 /// How many cases there are: checks, twice those that are chopped too.
@@ -241,8 +225,6 @@ struct Run {
     chop: Cell<Chop>,
     /// The broker declared, routed and gave out a message when the run began: if it does not any more, it is lost.
     served: Cell<bool>,
-    /// The damage of the results with the mark "messages are at risk", by their orders.
-    damages: RefCell<BTreeMap<usize, Damage>>,
     /// The broker was lost and has not come back: nothing is run any more.
     gone: Cell<bool>,
     /// There is one case: nobody else can have done what happens to the broker.

@@ -398,6 +398,13 @@ async fn damage_fails_the_run_unless_the_profile_lists_the_check() {
         assert_eq!(found.exits(1).screen(), [title], "{}", found.out);
         found.says("\n  damage    a message is missing\n");
         assert_eq!(found.json["damage"][NO_ROUTE], "missing");
+        let read: Report = serde_json::from_value(found.json.clone()).expect("a report");
+        let damage: Vec<_> = read
+            .results
+            .iter()
+            .flat_map(|result| result.damage)
+            .collect();
+        assert_eq!(damage, [amqp_conformance::Damage::Missing]);
     }
     run(&broker.url, Some(&plain.profile), &checks)
         .await

@@ -134,15 +134,7 @@ async fn a_short_queue_excuses_a_backlog_only_on_rabbitmq() {
 async fn a_profile_says_if_it_is_of_a_small_run() {
     for (filter, is_small) in [(format!("*{CHANNELS}"), true), (CHANNELS.to_owned(), false)] {
         let (_, result, _) = run(nothing(), &format!("--filter {filter}")).await;
-        let report = Report {
-            broker: "Other 1.0".to_owned(),
-            target: String::new(),
-            profile: None,
-            strict: false,
-            seconds: 0.0,
-            results: vec![result],
-            incidents: Vec::new(),
-        };
+        let report = Report::new("Other 1.0".to_owned(), String::new(), vec![result]);
         let profile = first_profile(&report).expect("it is TOML");
         assert_eq!(profile.contains("--full-size"), is_small, "{profile}");
     }

@@ -38,15 +38,9 @@ pub(crate) async fn run(target: &Target, profile: &Profile, options: &Options) -
 
 /// The report of a run that is not strict.
 pub(crate) fn report_of(found: Found) -> Report {
-    Report {
-        broker: "B".to_owned(),
-        target: "here".to_owned(),
-        profile: None,
-        strict: false,
-        seconds: 0.0,
-        results: found.results,
-        incidents: found.incidents,
-    }
+    let mut report = Report::new("B".to_owned(), "here".to_owned(), found.results);
+    report.incidents = found.incidents;
+    report
 }
 
 /// There must be no queue and no exchange of a check on this virtual host.

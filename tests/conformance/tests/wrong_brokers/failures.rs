@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
-use amqp_conformance::damage::Damage;
+use amqp_conformance::Damage;
+use amqp_conformance::report::CheckResult;
 use amqp_tests::wrong::WrongBroker;
 use libtest_mimic::Failed;
 use serde::Deserialize;
-
-use crate::trial::Outcome;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -22,19 +21,19 @@ static ROWS: LazyLock<BTreeMap<String, BTreeMap<String, Row>>> =
     LazyLock::new(|| toml::from_str(include_str!("failures.toml")).expect("the rows parse"));
 
 /// The check has found what its row says.
-pub(crate) fn compare(broker: &str, outcome: &Outcome) -> Result<(), String> {
-    let check = &outcome.result.check;
-    let found = outcome.result.found.as_deref().unwrap_or_default();
+pub(crate) fn compare(broker: &str, result: &CheckResult) -> Result<(), String> {
+    let check = &result.check;
+    let found = result.found.as_deref().unwrap_or_default();
     let fits = |text: &String| match text.strip_suffix('*') {
         Some(start) => found.starts_with(start),
         None => found == text,
     };
     let row = ROWS.get(broker).and_then(|rows| rows.get(check));
-    match row.is_some_and(|row| row.found.iter().any(fits) && row.damage == outcome.damage) {
+    match row.is_some_and(|row| row.found.iter().any(fits) && row.damage == result.damage) {
         true => Ok(()),
         false => Err(format!(
             "failures.toml does not expect this: {broker} {check} {:?} {found:?}",
-            outcome.damage
+            result.damage
         )),
     }
 }

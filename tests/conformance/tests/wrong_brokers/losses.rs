@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use amqp_codec::{MethodId, basic, short};
+use amqp_conformance::report::CheckResult;
 use amqp_conformance::runner::Options;
 use amqp_conformance::{checks, report};
 use amqp_tests::wrong::{Fault, Out, Passing, Unit, fault, misreads};
 use libtest_mimic::Trial;
 
-use crate::trial::{Node, Outcome, TIMEOUT_FACTORS, run_with, side_by_side};
+use crate::trial::{Node, TIMEOUT_FACTORS, run_with, side_by_side};
 
 /// So many of a check's first messages are lost in turn, and then the middle one and the last.
 const FIRST: usize = 4;
@@ -64,8 +65,8 @@ async fn is_marked_at(check: &str, loss: Loss, number: usize, least: f64) -> Res
         .into_iter()
         .filter(|factor| *factor >= least)
     {
-        let (Outcome { result, damage }, _) = play(check, loss, Some(number), factor).await;
-        if damage.is_some() || result.found.is_none() {
+        let (result, _) = play(check, loss, Some(number), factor).await;
+        if result.damage.is_some() || result.found.is_none() {
             return Ok(());
         }
         failure = report::failure(&result);
@@ -79,7 +80,7 @@ async fn is_marked_at(check: &str, loss: Loss, number: usize, least: f64) -> Res
 async fn without_loss(check: &str, loss: Loss) -> Result<(f64, usize), String> {
     let mut complaint = String::new();
     for factor in TIMEOUT_FACTORS {
-        let (Outcome { result, .. }, count) = play(check, loss, None, factor).await;
+        let (result, count) = play(check, loss, None, factor).await;
         if result.found.is_none() {
             return Ok((factor, count));
         }
@@ -89,7 +90,7 @@ async fn without_loss(check: &str, loss: Loss) -> Result<(f64, usize), String> {
 }
 
 /// Also returns how many publishes or deliveries there were, on all connections.
-async fn play(check: &str, loss: Loss, lost: Option<usize>, factor: f64) -> (Outcome, usize) {
+async fn play(check: &str, loss: Loss, lost: Option<usize>, factor: f64) -> (CheckResult, usize) {
     let count = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&count);
     let is_lost = move || Some(counter.fetch_add(1, Ordering::Relaxed)) == lost;
@@ -101,8 +102,8 @@ async fn play(check: &str, loss: Loss, lost: Option<usize>, factor: f64) -> (Out
         timeout_factor: factor,
         ..Options::default()
     };
-    let outcome = run_with(check, &Node::in_memory().await, fault, options).await;
-    (outcome, count.load(Ordering::Relaxed))
+    let result = run_with(check, &Node::in_memory().await, fault, options).await;
+    (result, count.load(Ordering::Relaxed))
 }
 
 fn loses_publish(is_lost: impl Fn() -> bool + Send + Sync + Clone + 'static) -> Fault {

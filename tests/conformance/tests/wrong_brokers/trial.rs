@@ -6,7 +6,6 @@ use std::rc::Rc;
 use std::sync::{Arc, LazyLock, PoisonError};
 
 use amqp_conformance::control::Control;
-use amqp_conformance::damage::Damage;
 use amqp_conformance::report::{self, CheckResult};
 use amqp_conformance::runner::{self, Options, PANIC};
 use amqp_conformance::{Profile, Target, Verdict, checks};
@@ -72,12 +71,12 @@ async fn holds(check: &'static str, wrong: &WrongBroker) -> Result<(), String> {
         .into_iter()
         .filter(|factor| *factor >= least)
     {
-        let outcome = run(check, node, Arc::clone(&wrong.fault), factor).await;
-        let failure = report::failure(&outcome.result);
-        if let Some(why) = not_caught(&outcome.result) {
+        let result = run(check, node, Arc::clone(&wrong.fault), factor).await;
+        let failure = report::failure(&result);
+        if let Some(why) = not_caught(&result) {
             return Err(format!("{why}:\n{failure}"));
         }
-        match failures::compare(wrong.name, &outcome) {
+        match failures::compare(wrong.name, &result) {
             Ok(()) => return Ok(()),
             Err(why) => complaint = format!("{why}:\n{failure}"),
         }
@@ -184,13 +183,7 @@ impl Node {
     }
 }
 
-pub(crate) struct Outcome {
-    pub(crate) result: CheckResult,
-    /// What has happened to a message, if the result has the mark "messages are at risk".
-    pub(crate) damage: Option<Damage>,
-}
-
-async fn run(name: &str, node: &Node, fault: Fault, factor: f64) -> Outcome {
+async fn run(name: &str, node: &Node, fault: Fault, factor: f64) -> CheckResult {
     let options = Options {
         timeout_factor: factor,
         hurt: true,
@@ -200,7 +193,12 @@ async fn run(name: &str, node: &Node, fault: Fault, factor: f64) -> Outcome {
     run_with(name, node, fault, options).await
 }
 
-pub(crate) async fn run_with(name: &str, node: &Node, fault: Fault, options: Options) -> Outcome {
+pub(crate) async fn run_with(
+    name: &str,
+    node: &Node,
+    fault: Fault,
+    options: Options,
+) -> CheckResult {
     let address = serve(node.address(), fault).await;
     let target = Target::parse(&format!("amqp://{address}")).expect("an address makes a URL");
     let check = checks::all().into_iter().find(|it| it.name == name);
@@ -210,11 +208,9 @@ pub(crate) async fn run_with(name: &str, node: &Node, fault: Fault, options: Opt
         patience: None,
         ..options
     };
-    let (mut found, mut damages) = runner::run_for_damage(vec![check], &target, &options).await;
+    let mut found = runner::run(vec![check], &target, None, &options, |_| {}).await;
     // A fault in its teardown comes after it.
-    let result = found.results.remove(0);
-    let damage = damages.remove(name);
-    Outcome { result, damage }
+    found.results.remove(0)
 }
 
 /// Why this is not how a check catches a wrong broker.
