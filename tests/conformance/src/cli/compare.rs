@@ -43,9 +43,8 @@ pub(super) struct CompareArguments {
     /// The seed of the first sequence. The others count up from it [default: a random one]
     #[arg(long, value_name = "NUMBER")]
     seed: Option<u64>,
-    /// What makes the steps of a seed, by the release that brought it [default: 0.1.7]
-    #[arg(long, value_name = "RELEASE")]
-    generator: Option<Generator>,
+    #[command(flatten)]
+    generator: Generator,
     /// Plays only these steps of one sequence, as the line `repeat:` of a report has them.
     #[arg(long, value_name = "NUMBER,...", value_delimiter = ',')]
     #[arg(requires = "seed", conflicts_with_all = ["seconds", "sequences"])]
@@ -254,7 +253,6 @@ fn finish(
     };
     report.error = complaint.as_ref().map(|complaint| complaint.text.clone());
     report.is_repetition = arguments.steps.is_some();
-    report.generator = arguments.generator;
     report.add(&arguments.pair, targets, findings);
     // A file that cannot be written does not cost the text.
     let written = arguments.pair.files.write(&report, || report.junit());

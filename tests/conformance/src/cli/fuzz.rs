@@ -49,8 +49,7 @@ pub(super) struct FuzzArguments {
     /// The seed of the first conversation. The others count up from it.
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     seed: u64,
-    /// What makes the conversation of a seed or of --choices, by the release that brought it.
-    #[arg(long, value_name = "RELEASE", default_value_t)]
+    #[command(flatten)]
     generator: Generator,
     /// Repeats a reduced conversation, as the report of a failure prints it. It runs once, unless
     /// --conversations or --seconds asks for more.

@@ -32,12 +32,6 @@ impl Case {
         numbers.find(|&number| all.iter().all(|step| step.number != number))
     }
 
-    /// The features that it allows, and its steps do not use.
-    pub(crate) fn unused_features(&self) -> Features {
-        let (_, used) = self.sequence(&Names::default());
-        &self.features - &used
-    }
-
     /// The sequence, and the features that it uses.
     pub(super) fn sequence(&self, names: &Names) -> (Sequence, Features) {
         let mut sequence = generate(self.seed, names);

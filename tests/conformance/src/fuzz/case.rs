@@ -7,8 +7,8 @@ use std::str::FromStr;
 use amqp_codec::conversation::{self, Feature};
 
 /// RabbitMQ 4.3 refuses shared queues that are not durable. Without basic.qos, the client's round
-/// trip is a question about `amq.direct`, to which the user may have no rights. Seeds from before
-/// `expiration` was a feature all have it.
+/// trip is a question about `amq.direct`, to which the user may have no rights. The conversation
+/// of a seed is stored data, and always has `expiration`.
 const NEVER_THINNED_OUT: [Feature; 4] = [
     Feature::DurableQueues,
     Feature::Prefetch,
@@ -16,7 +16,7 @@ const NEVER_THINNED_OUT: [Feature; 4] = [
     Feature::Expiration,
 ];
 
-/// This bit is set if the feature is left out, because older cases have the feature and no bit.
+/// This bit is set if the feature is left out, so that a mask without the bit has the feature.
 const INVERTED: u64 = 1 << Feature::Expiration as u64;
 
 /// The bit of [`Case::ignores_capabilities`]. It leaves room for more features.

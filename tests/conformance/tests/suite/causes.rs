@@ -36,7 +36,7 @@ async fn a_cause_has_one_entry_whatever_the_queues_arguments() {
     let (_, text) = compare(&run.replace("600", "0")).await;
     assert_eq!(kinds(&text).len(), 1, "{text}");
 
-    // As 0.1.6 has named one of them.
+    // An accept file may also name a kind by one of its methods and arguments.
     let (_, text) = accepting("count:basic.get+x-overflow", &run).await;
     assert!(
         text.contains("\naccepted: count:basic.get+x-overflow, in 1 of 1\n"),

@@ -100,7 +100,6 @@ async fn each_kind_is_reduced_repeated_and_can_be_accepted() {
         .as_str()
         .and_then(|line| line.split_once("%2F'"))
         .expect("a command");
-    assert!(case.contains(" --generator=0.1.7 "), "{case}");
     let (status, again) = compare(&format!("{url} {case}")).await;
     assert!(status == 1 && again.contains("\nheader:x___: "), "{again}");
 
@@ -319,8 +318,6 @@ async fn what_cannot_be_compared() {
 async fn steps_pass_only_if_each_is_played_as_its_command_means_it() {
     let broker = Broker::start().await.expect("a port");
     let refused = "--seed=4215470556 --only= --steps=1";
-    // Release 0.1.6 has printed this for a consumer of a stream.
-    let old = "--seed=1004 --steps=121,124 --only=stream,x-stream-offset";
     for (options, expected, words) in [
         (refused.to_owned(), 0, ": no difference\n"),
         (
@@ -335,12 +332,9 @@ async fn steps_pass_only_if_each_is_played_as_its_command_means_it() {
             1,
             "step 2 of seed 4215470556 has played nothing",
         ),
-        (old.to_owned(), 1, "which these steps do not use"),
     ] {
         let (status, text) = compare(&format!("{} --like=4.0 {options}", broker.url())).await;
         assert!(status == expected && text.contains(words), "{text}");
-        let is_named = options.contains("--generator");
-        assert_eq!(text.contains("may be from 0.1.6"), !is_named, "{text}");
     }
 }
 

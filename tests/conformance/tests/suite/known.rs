@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use crate::compare::compare;
 use crate::setting::calls_itself;
 
-/// These have shown the bugs on RabbitMQ 4.3.6, with release 0.1.7.
+/// These show the bugs on RabbitMQ 4.3.6.
 const REPLY_TO: &str = "--seed=4243488353 --steps=10 --only=other-properties,stream";
 const LONG_NAME: &str = "--seed=4215470556 --steps=344,345,346 --only=";
 const SAME_TAG: &str =

@@ -1,4 +1,4 @@
-//! What the program says about brokers that are unlike RabbitMQ, and what becomes of profiles of earlier releases.
+//! What the program says about brokers that are unlike RabbitMQ, and what becomes of profiles of earlier editions.
 //! The broker in memory plays these brokers, behind proxies.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -171,7 +171,7 @@ async fn extensions_are_tried_without_an_announcement() {
         "not announced: basic.nack, direct_reply_to, exchange_exchange_bindings, publisher_confirms;",
     );
 
-    // Earlier releases did not try. Only their entry excuses a false answer to a publish.
+    // Editions 1 and 2 do not try. Only an entry of such a profile excuses a false answer to a publish.
     let entries = [ORDER, "confirm/unroutable-acked"].map(|it| (it, "capability not announced"));
     let checks = format!("--strict --filter {ORDER} confirm/unroutable-acked");
     let old = run(&broker.url, Some(&unmarked(&entries)), &checks).await;

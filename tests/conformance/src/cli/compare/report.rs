@@ -6,7 +6,6 @@ use serde::Serialize;
 
 use super::super::PASSWORD;
 use super::super::files::Cases;
-use super::super::generator::Generator;
 use super::super::pair::{Compared, Pair, WITH_PASSWORD};
 use super::super::under_way::{self, UnderWay};
 use super::left_out::LeftOut;
@@ -20,8 +19,6 @@ use crate::target::Target;
 /// A line of text is cut here. JSON has all of it.
 const WIDTH: usize = 700;
 const CELL_WIDTH: usize = 64;
-const MAY_BE_OLD: &str = "This command has no --generator, so it may be from 0.1.6, where its seed \
-    had other steps. If so, the difference may still be there: search for it again, without --steps.\n";
 
 /// What `--json` writes.
 #[derive(Debug, Default, Serialize)]
@@ -47,9 +44,6 @@ pub(super) struct Report {
     /// The user has asked for particular steps, and gets to see them whatever their section.
     #[serde(skip)]
     pub(super) is_repetition: bool,
-    /// The one that the user has named.
-    #[serde(skip)]
-    pub(super) generator: Option<Generator>,
     /// What each `repeat` begins with.
     #[serde(skip)]
     command: String,
@@ -113,7 +107,7 @@ impl Report {
         (self.sequences, self.steps, self.deliveries) =
             (findings.sequences, findings.moves, findings.deliveries);
         (self.by_timing, self.unexamined) = (findings.by_timing, findings.unexamined);
-        self.command = command(pair, targets, self.generator.unwrap_or_default());
+        self.command = command(pair, targets);
         for (case, moves) in findings.under_way {
             let repeat = format!("{} {}", self.command, options(pair, &case));
             self.under_way.push(UnderWay::new(case.seed, moves, repeat));
@@ -345,11 +339,6 @@ impl Report {
                 text += &format!("differences that {what}: {count}\n");
             }
         }
-
-        let has_found_nothing = self.differences.is_empty() && !self.has_accepted();
-        if self.is_repetition && self.generator.is_none() && has_found_nothing {
-            text += MAY_BE_OLD;
-        }
         text
     }
 
@@ -413,15 +402,14 @@ fn from_first_difference([one, other]: &[String; 2], width: usize) -> [String; 2
     [one, other].map(|text| cut(&text[start..], width))
 }
 
-/// The command, with the brokers and the generator of this run.
-fn command(pair: &Pair, targets: &[Target], generator: Generator) -> String {
+/// The command, with the brokers of this run.
+fn command(pair: &Pair, targets: &[Target]) -> String {
     let quote = |url: String| shlex::try_quote(&url).unwrap_or_default().into_owned();
     let urls = targets.iter().map(Target::url).map(quote);
     let mut words = vec![urls.collect::<Vec<String>>().join(" --with ")];
     if pair.with.is_none() {
         words.push(format!("--like={}", pair.like()));
     }
-    words.push(format!("--generator={generator}"));
     format!("amqp-conformance compare {}", words.join(" "))
 }
 

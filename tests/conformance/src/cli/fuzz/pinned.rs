@@ -1,6 +1,6 @@
 //! The conversation of each seed is stored data: people keep `repeat:` lines, and seeds in their CI.
 //!
-//! The digests are those of release 0.1.7. Other conversations need a new value of `--generator`.
+//! Other conversations need an option that selects them.
 //! Only a step that harms a broker may be taken out.
 //!
 //! A conversation also depends on the broker's answers. After a change to the broker in memory, take

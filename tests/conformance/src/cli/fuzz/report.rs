@@ -154,7 +154,6 @@ pub(super) fn repeat(arguments: &FuzzArguments, target: &Target, finding: &Findi
     let Script { case, violation } = &finding.script;
     let url: String = target.url();
     let mut words: Vec<String> = vec![shlex::try_quote(&url).unwrap_or_default().into_owned()];
-    words.push(format!("--generator={}", arguments.generator));
     if case.choices == conversation::seed(finding.seed) {
         words.push(format!("--seed={} --conversations=1", finding.seed));
         if case.ignores_capabilities {

@@ -1,7 +1,7 @@
 //! The steps of each seed are stored data: people keep `repeat:` lines, and seeds in their CI.
 //!
-//! The digests are those of release 0.1.7. Other steps need a new value of `--generator`. Only a
-//! step that harms a broker may be taken out, and the remaining steps then keep their numbers.
+//! Other steps need an option that selects them. Only a step that harms a broker may be taken out,
+//! and the remaining steps then keep their numbers.
 
 use std::ops::RangeInclusive;
 
