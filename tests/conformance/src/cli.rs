@@ -35,7 +35,7 @@ use crate::preflight::{Unfit, preflight};
 use crate::report::{self, CheckResult, Report};
 use crate::runner::{self, BROKER_GONE, Options, UNDER_WAY};
 use crate::secrets;
-use crate::target::{Target, TargetError, Unusable};
+use crate::target::{Target, TargetError};
 
 use common::{Common, Plan, interrupt, prepare_files, write_files};
 use files::{file, no_url};
@@ -409,7 +409,7 @@ fn target(url: &str) -> Result<Target, Complaint> {
 /// The variable has the password, if the URL has none.
 fn target_with(url: &str, variable: &'static str) -> Result<Target, Complaint> {
     Target::parse_with(url, Some(variable)).map_err(|error| match error {
-        Unusable::Target(TargetError::Host { .. }) => Complaint::unfit(error),
+        TargetError::Host { .. } => Complaint::unfit(error),
         error => Complaint::usage(error),
     })
 }

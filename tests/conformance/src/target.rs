@@ -12,7 +12,8 @@ use crate::addresses::Addresses;
 use crate::alarm::Alarm;
 use crate::connection::Login;
 use crate::stream::Stream;
-use crate::tls::{self, Tls, TlsError};
+pub use crate::tls::TlsError;
+use crate::tls::{self, Tls};
 
 /// Where the broker is, and who asks it.
 #[derive(Clone)]
@@ -38,10 +39,8 @@ pub enum TargetError {
     Url(#[from] url::ParseError),
     /// The parameters of an `amqps` URL are wrong, or the files that they name; or an `amqp` URL has
     /// such parameters.
-    #[error(
-        "the TLS parameters of the URL cannot be used: they need amqps://, valid values and readable files"
-    )]
-    Tls,
+    #[error(transparent)]
+    Tls(#[from] TlsError),
     /// Some other scheme.
     #[error("the scheme is {0}, not amqp or amqps")]
     Scheme(String),
@@ -63,15 +62,6 @@ pub enum TargetError {
     },
 }
 
-/// A [`TargetError`], with the details for which its variant `Tls` has no room.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum Unusable {
-    #[error(transparent)]
-    Target(#[from] TargetError),
-    #[error(transparent)]
-    Tls(#[from] TlsError),
-}
-
 impl Target {
     /// Takes `amqp://user:password@host:port/vhost` apart, with RabbitMQ's defaults for what is missing: guest, guest,
     /// localhost, 5672, `/`.
@@ -82,15 +72,15 @@ impl Target {
     /// # Errors
     /// It is no such URL, or its host has no address.
     pub fn parse(url: &str) -> Result<Self, TargetError> {
-        Self::parse_with(url, None).map_err(|error| match error {
-            Unusable::Target(error) => error,
-            Unusable::Tls(_) => TargetError::Tls,
-        })
+        Self::parse_with(url, None)
     }
 
     /// As [`parse`](Self::parse), with the environment variable that has the password if the URL has none.
-    pub(crate) fn parse_with(url: &str, variable: Option<&'static str>) -> Result<Self, Unusable> {
-        let url = Url::parse(url).map_err(TargetError::Url)?;
+    pub(crate) fn parse_with(
+        url: &str,
+        variable: Option<&'static str>,
+    ) -> Result<Self, TargetError> {
+        let url = Url::parse(url)?;
         let mut target: Self = Self::without_tls(&url, variable)?;
         let query: &str = url.query().unwrap_or_default();
         if url.scheme() == "amqps" {
@@ -309,7 +299,7 @@ mod tests {
         }
         assert!(matches!(
             error("amqps://127.0.0.1?verify=no"),
-            TargetError::Tls
+            TargetError::Tls(TlsError::Value { name: "verify", .. })
         ));
         assert!(matches!(
             error("amqp+ssl://127.0.0.1"),

@@ -25,32 +25,48 @@ use crate::input;
 /// A system's whole bundle of authorities has less than a tenth of this.
 const FILE_MAX_MIB: u64 = 4;
 
-/// Why the settings cannot be used. No value is shown, because a wrong separator can put a password
-/// into any of them.
+/// Why the TLS settings of a URL cannot be used. No value is shown, because a wrong separator can
+/// put a password into any of them.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum TlsError {
+#[non_exhaustive]
+pub enum TlsError {
+    /// An `amqp` URL has a parameter for TLS.
     #[error("the URL has a parameter for TLS, but amqp:// has no TLS: begin the URL with amqps://")]
     NeedsAmqps,
+    /// An `amqps` URL has an unknown parameter.
     #[error(
         "the URL has a parameter that is not known here; amqps takes cacertfile, certfile, keyfile, \
          verify and server_name_indication"
     )]
     Unknown,
+    /// The URL has this parameter twice.
     #[error("the URL has the parameter {0} twice")]
     Twice(String),
+    /// A parameter has a wrong value.
     #[error("the parameter {name} must be {expected}")]
     Value {
+        /// The parameter.
         name: &'static str,
+        /// What it takes.
         expected: &'static str,
     },
+    /// A file cannot be read, or lacks what it should have.
     #[error("the file in {name} cannot be used: {error}")]
-    File { name: &'static str, error: String },
+    File {
+        /// The parameter that names the file.
+        name: &'static str,
+        /// What is wrong with the file.
+        error: String,
+    },
+    /// Neither the system nor the URL names a certificate authority.
     #[error("the system trusts no certificate authority; name one with cacertfile")]
     NoAuthority,
+    /// The client's certificate or its key is refused.
     #[error(
         "certfile must have a certificate of X.509 version 3, and the key must belong to it: {0}"
     )]
     Identity(rustls::Error),
+    /// rustls refuses the settings.
     #[error("TLS cannot be set up: {0}")]
     Rustls(#[from] rustls::Error),
 }
