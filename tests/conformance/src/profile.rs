@@ -189,8 +189,13 @@ impl Profile {
         &self.deviation
     }
 
-    pub(crate) fn names_its_edition(&self) -> bool {
-        self.edition.is_some()
+    /// Ends a sentence about the profile: `is of edition 3`.
+    pub(crate) fn edition_in_words(&self) -> String {
+        let how = match self.edition {
+            Some(_) => "is of",
+            None => "names no edition and is taken for",
+        };
+        format!("{how} edition {}", self.edition())
     }
 
     pub(crate) fn edition(&self) -> u32 {

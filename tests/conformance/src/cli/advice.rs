@@ -57,7 +57,7 @@ pub(super) fn lines(
 pub(super) fn surprises(report: &Report) -> Vec<&CheckResult> {
     let built_in: Option<(&str, Profile)> = built_in_profile(report);
     let is_surprise = |result: &&CheckResult| match result.verdict {
-        Verdict::Deviation => result.is_newer(),
+        Verdict::Deviation => result.is_newer,
         Verdict::NotRun | Verdict::Unimplemented => false,
         _ => !built_in
             .iter()

@@ -59,7 +59,7 @@ pub(super) async fn check(
     };
     // A disk may be full: that costs the file, not the report.
     let written = write_files(common, &report);
-    say(out, &page(arguments, &report))?;
+    say(out, &page(arguments, &plan, &report))?;
     written.map(|()| status(&report))
 }
 
@@ -106,7 +106,7 @@ async fn report(run: &Run<'_>, checks: &[Check], common: &Common) -> Result<Repo
     })
 }
 
-fn page(arguments: &ClientArguments, report: &Report) -> String {
+fn page(arguments: &ClientArguments, plan: &Plan, report: &Report) -> String {
     let common = &arguments.common;
     let repeat = |result: &CheckResult| {
         let mut words = vec!["--filter".to_owned(), result.check.clone(), "--".to_owned()];
@@ -135,6 +135,7 @@ fn page(arguments: &ClientArguments, report: &Report) -> String {
         .collect();
     text::page(
         common,
+        plan,
         report,
         text::first_screen(&report.broker, &overview),
         repeat,

@@ -8,7 +8,8 @@ use crate::edition;
 use crate::escape;
 use crate::extension::SWITCHED_OFF;
 use crate::incident::Incident;
-use crate::report::{self, CheckResult, NEWER, Report, text};
+use crate::profile::Profile;
+use crate::report::{self, CheckResult, Report, text};
 use crate::target::Target;
 use crate::verdict::Verdict;
 
@@ -59,7 +60,7 @@ pub(super) fn text(
         repeat_all(arguments, target, option)
     });
     let screen = first_screen(&title, &overview);
-    page(common, report, screen, repeat, &notes, &advice)
+    page(common, plan, report, screen, repeat, &notes, &advice)
 }
 
 /// The results that the report shows one by one.
@@ -88,6 +89,7 @@ pub(super) fn first_screen(title: &str, overview: &str) -> String {
 /// has commands.
 pub(super) fn page(
     common: &Common,
+    plan: &Plan,
     report: &Report,
     first_screen: String,
     repeat: impl Fn(&CheckResult) -> String,
@@ -98,7 +100,7 @@ pub(super) fn page(
     parts.extend(text::details(shown(common, report), repeat));
     parts.push(format!("{}\n", report::table(report)));
     let deviates =
-        |it: &&CheckResult| it.expected.is_some() && !is_shown(common, it) && !it.is_newer();
+        |it: &&CheckResult| it.expected.is_some() && !is_shown(common, it) && !it.is_newer;
     let hidden = report.results.iter().filter(deviates).count();
     if hidden > 0 {
         parts.push(format!(
@@ -112,7 +114,7 @@ pub(super) fn page(
             "shown, though they do not fail the run: {alarming} checks"
         ));
     }
-    parts.extend(newer(report));
+    parts.extend(newer(report, plan.profile.as_ref()));
     parts.extend(notes.iter().map(|line| text::wrapped(line)));
     parts.extend(advice.iter().map(|line| escape::line(line)));
     parts.push(text::wrapped(&sum(report)));
@@ -120,10 +122,10 @@ pub(super) fn page(
 }
 
 /// The checks that are newer than the profile and do not pass, and how to adopt them.
-fn newer(report: &Report) -> Vec<String> {
-    let has_run = |result: &&CheckResult| result.is_newer() && !result.is_limited();
+fn newer(report: &Report, profile: Option<&Profile>) -> Vec<String> {
+    let has_run = |result: &&CheckResult| result.is_newer && !result.is_limited();
     let newer: Vec<_> = report.results.iter().filter(has_run).collect();
-    let Some(reason) = newer.first().and_then(|it| it.reason.as_deref()) else {
+    let Some(profile) = profile.filter(|_| !newer.is_empty()) else {
         return Vec::new();
     };
     let mut lines = vec![format!(
@@ -136,7 +138,7 @@ fn newer(report: &Report) -> Vec<String> {
     }));
     lines.push(format!(
         "The profile {}. To adopt these checks, bring it up to edition {}:",
-        reason.trim_start_matches(NEWER),
+        profile.edition_in_words(),
         edition::LATEST
     ));
     lines.push(

@@ -29,7 +29,6 @@ use crate::profile::Profile;
 use crate::report::{Breaches, CheckResult};
 use crate::runner::{INTERRUPTED, PANIC};
 use crate::transcript::Transcript;
-use crate::verdict::Verdict;
 
 pub(crate) use checks::all;
 pub(crate) use session::{Session, Stop};
@@ -143,10 +142,7 @@ impl Run<'_> {
             }
             Err(Stop::Failed(failure)) => (Some(failure), None),
             Err(stop @ Stop::Unsupported(_)) => {
-                return CheckResult {
-                    verdict: Verdict::Unimplemented,
-                    ..CheckResult::not_run(order, check, &stop.to_string())
-                };
+                return CheckResult::unsupported(order, check, &stop.to_string());
             }
             Err(stop @ Stop::Busy) => return CheckResult::not_run(order, check, &stop.to_string()),
             Err(Stop::Mistake(what)) => {

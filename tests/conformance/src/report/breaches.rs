@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use amqp_codec::observer::Breach;
 
-use super::{CheckResult, DURING};
+use super::{CaseName, CheckResult, Circumstance};
 use crate::check::Check;
 use crate::failure::Failure;
 use crate::invariants::Invariant;
@@ -27,8 +27,12 @@ impl Breaches {
         for breach in breaches {
             let (invariant, failure): (Invariant, Failure) = Invariant::broken_by(breach);
             let rule: Check = invariant.rule();
-            let seen: String = format!("{DURING}{}", during.label());
-            let mut result = CheckResult::judge(0, &rule, Some(failure), Some(seen), profile);
+            let case = CaseName {
+                check: during.check.clone(),
+                chopped: during.chopped,
+            };
+            let mut result = CheckResult::judge(0, &rule, Some(failure), None, profile)
+                .seen(Circumstance::During(case));
             if is_promised(&rule) {
                 result.count_extension();
             }

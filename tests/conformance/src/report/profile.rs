@@ -49,7 +49,7 @@ fn deviation(results: &[&CheckResult]) -> Deviation {
     Deviation {
         check: first.check.clone(),
         instead,
-        reason: match first.reason.as_ref().filter(|_| !first.is_newer()) {
+        reason: match first.reason.as_ref().filter(|_| !first.is_newer) {
             Some(known) => escape::lines(known),
             None => escape::line(&format!("to be looked into; expected {expected}")),
         },

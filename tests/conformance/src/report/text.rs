@@ -169,7 +169,7 @@ pub(crate) fn overview<'a>(
         let remarks = [
             (it.harm == Harm::Messages, "; messages are at risk"),
             (first.has_internal_error(), "; internal error"),
-            (first.is_newer(), "; newer than the profile"),
+            (first.is_newer, "; newer than the profile"),
         ];
         title.extend(remarks.iter().filter(|it| it.0).map(|it| it.1));
         let what = match (cause(first), &first.observed) {

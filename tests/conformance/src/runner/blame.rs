@@ -110,7 +110,7 @@ impl<'a> Blame<'a> {
             .or(self.older_profile(ran));
         let is_worse = |(known, result): &(Fault, CheckResult)| {
             let is_first_fatal: bool = known.lost.is_none() && fault.lost.is_some();
-            let is_first_unexcused: bool = result.is_newer() && older.is_none();
+            let is_first_unexcused: bool = result.is_newer && older.is_none();
             is_first_fatal || is_first_unexcused
         };
         if self.teardown_faults.get(&fault.action).is_none_or(is_worse) {

@@ -23,7 +23,7 @@ use crate::incident::Lost;
 use crate::limit::SwitchedOff;
 use crate::profile::Profile;
 use crate::record::{Leftover, Record};
-use crate::report::{AFTER, CheckResult, label};
+use crate::report::{CaseName, CheckResult, Circumstance, label};
 use crate::size::Size;
 use crate::verdict::Verdict;
 use crate::wire::Chop;
@@ -313,13 +313,18 @@ impl Ran {
             lost_a_message: false,
             needs_bare_tcp: false,
             fault: None,
-            observed: Some(format!("{AFTER}{}", self.label())),
+            observed: None,
             transcript: self.transcript.clone(),
             endings: Vec::new(),
             leftovers: Vec::new(),
             ..*self
         };
+        let case = CaseName {
+            check: self.case.check.name.to_owned(),
+            chopped: self.case.chop,
+        };
         ran.into_result(profile)
+            .seen(Circumstance::InTeardownOf(case))
     }
 
     pub(super) fn into_result(self, profile: Option<&Profile>) -> CheckResult {
@@ -379,7 +384,7 @@ fn without_queue_type(mut result: CheckResult, switched_off: &SwitchedOff) -> Ch
         result.verdict = Verdict::Deviation;
     } else {
         result.verdict = switched_off.verdict();
-        (result.reason, result.instead) = (None, None);
+        result.forget_profile();
     }
     (result.expected, result.found) = (Some(expected), Some(found));
     (result.detail, result.observed) = (detail, None);
