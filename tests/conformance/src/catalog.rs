@@ -1,33 +1,20 @@
-//! Finds the labels of a built-in check by its name, which is all that profiles and stored results
-//! have of it.
+//! What is known of the suite's own checks by their names.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use crate::check::Check;
-use crate::invariants::Invariant;
-use crate::labels::Labels;
-use crate::runner::Action;
-use crate::{checks, client};
+use crate::{checks, extra_results};
 
-static LABELS: LazyLock<BTreeMap<&str, Labels>> =
-    LazyLock::new(|| all().map(|check| (check.name, check.labels)).collect());
-
-fn all() -> impl Iterator<Item = Check> {
-    checks::all()
-        .into_iter()
-        .chain(client::all())
-        .chain(Action::ALL.map(Action::rule))
-        .chain(Invariant::ALL.map(Invariant::rule))
-}
-
-/// A check that is not built in has the default labels.
-pub(crate) fn labels(check: &str) -> Labels {
-    LABELS.get(check).copied().unwrap_or_default()
+/// The checks of brokers, and the rules of the extra results.
+fn built_in() -> impl Iterator<Item = Check> {
+    checks::all().into_iter().chain(extra_results::rules())
 }
 
 pub(crate) fn is_built_in(check: &str) -> bool {
-    LABELS.contains_key(check)
+    static NAMES: LazyLock<BTreeSet<&str>> =
+        LazyLock::new(|| built_in().map(|check| check.name).collect());
+    NAMES.contains(check)
 }
 
 pub(crate) fn is_check_of_brokers(check: &str) -> bool {
@@ -38,36 +25,29 @@ pub(crate) fn is_check_of_brokers(check: &str) -> bool {
 
 /// The first edition that has all of these checks.
 pub(crate) fn edition_of<'a>(checks: impl Iterator<Item = &'a str>) -> u32 {
-    checks.map(|check| labels(check).since).max().unwrap_or(1)
-}
-
-/// Whether a profile of this edition cannot know the check as it is now. `instead` tells what the
-/// profile expects of a check that it lists.
-pub(crate) fn is_newer<'a>(
-    check: &str,
-    edition: u32,
-    instead: impl Fn(&str) -> Option<&'a [String]>,
-) -> bool {
-    let Labels { since, changes, .. } = labels(check);
-    let lists = |check: &str| instead(check).is_some();
-    let expects = |found: &&str| instead(check).is_some_and(|all| all.iter().any(|it| it == found));
-    let changed: bool = changes
-        .iter()
-        .filter(|change| change.edition > edition)
-        .filter(|change| change.corrects.is_empty() || change.corrects.iter().any(expects))
-        .any(|change| lists(check) || change.like.is_some_and(lists));
-    changed || (since > edition && !lists(check))
+    let names: BTreeSet<_> = checks.collect();
+    let named = built_in().filter(|check| names.contains(check.name));
+    named.map(|check| check.labels.since).max().unwrap_or(1)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client;
     use crate::edition::LATEST;
-    use crate::profile::SHIPPED;
+    use crate::profile::{Profile, SHIPPED};
+
+    fn all() -> impl Iterator<Item = Check> {
+        built_in().chain(client::rules())
+    }
+
+    fn names() -> BTreeSet<&'static str> {
+        all().map(|check| check.name).collect()
+    }
 
     #[test]
     fn no_two_checks_have_the_same_name() {
-        assert_eq!(LABELS.len(), all().count());
+        assert_eq!(names().len(), all().count());
     }
 
     #[test]
@@ -84,7 +64,7 @@ mod tests {
         assert_eq!(added(checks::all()), of_brokers, "{hint}");
         // No profile of a client is older than the first 123 checks, so they count as the oldest.
         assert_eq!(
-            added(client::all()),
+            added(client::rules()),
             [123, 0, 0, 10, 1, 0, 0, 0, 0, 0],
             "{hint}"
         );
@@ -99,7 +79,8 @@ mod tests {
 
     #[test]
     fn labels_name_checks_and_editions_that_exist() {
-        for (name, labels) in LABELS.iter() {
+        let names = names();
+        for Check { name, labels, .. } in all() {
             assert!(labels.since <= LATEST, "{name}");
             for change in labels.changes {
                 assert!(
@@ -107,12 +88,12 @@ mod tests {
                     "{name}"
                 );
                 assert!(
-                    change.like.is_none_or(|like| LABELS.contains_key(like)),
+                    change.like.is_none_or(|like| names.contains(like)),
                     "{name}"
                 );
             }
             if let Some(extension) = labels.promised_by {
-                assert!(LABELS.contains_key(extension.check), "{name}");
+                assert!(names.contains(extension.check), "{name}");
             }
         }
     }
@@ -127,10 +108,13 @@ mod tests {
     #[test]
     fn a_changed_check_is_newer_only_where_the_profile_shows_a_reason() {
         const CHANGED: &str = "basic.return/acked-after-it";
-        let newer = |edition, listed: &str| {
-            is_newer(CHANGED, edition, |check| {
-                (check == listed).then_some(&[][..])
-            })
+        let checks = checks::all();
+        let changed = checks.iter().find(|check| check.name == CHANGED);
+        let newer = |edition: u32, listed: &str| {
+            let entry = format!("{{ check = '{listed}', instead = 'x', reason = 'r' }}");
+            let text = format!("broker = 'B'\nedition = {edition}\ndeviation = [{entry}]");
+            let profile = Profile::parse("p", &text, &checks).expect("a profile");
+            profile.predates(changed.expect("a check"))
         };
         assert!(newer(2, CHANGED) && newer(1, "basic.return/says-why-and-where-to"));
         assert!(!newer(3, CHANGED) && !newer(1, "basic.return/empty-body"));

@@ -6,7 +6,6 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 
-use crate::client::{Session, Stop};
 use crate::context::Context;
 use crate::edition::Change;
 use crate::extension::Extension;
@@ -39,13 +38,7 @@ pub struct Check {
     /// How long it may take at most, cleaning up not counted.
     pub deadline: Duration,
     pub(crate) labels: Labels,
-    body: Body,
-}
-
-/// What a check does, to a broker or to a client.
-enum Body {
-    Broker(Box<dyn Run>),
-    Client(Box<dyn Play>),
+    body: Box<dyn Run>,
 }
 
 /// How much a rule binds.
@@ -242,23 +235,17 @@ impl Builder {
         self
     }
 
+    /// The rule alone, for a result that no run against a broker makes.
+    pub(crate) fn without_body(mut self) -> Check {
+        self.labels.failure_is_damage = true;
+        self.run(async |_| Ok(()))
+    }
+
     /// What it does.
     pub fn run<F>(self, run: F) -> Check
     where
         F: AsyncFn(&mut Context) -> Result<(), Failure> + 'static,
     {
-        self.build(Body::Broker(Box::new(run)))
-    }
-
-    /// What it does to a client.
-    pub(crate) fn play<F>(self, play: F) -> Check
-    where
-        F: AsyncFn(&mut Session<'_>) -> Result<(), Stop> + 'static,
-    {
-        self.build(Body::Client(Box::new(play)))
-    }
-
-    fn build(self, body: Body) -> Check {
         Check {
             name: self.name,
             level: self.level,
@@ -271,7 +258,7 @@ impl Builder {
             size: self.size,
             deadline: self.deadline,
             labels: self.labels,
-            body,
+            body: Box::new(run),
         }
     }
 }
@@ -297,17 +284,7 @@ impl Check {
     }
 
     pub(crate) async fn run(&self, context: &mut Context) -> Result<(), Failure> {
-        match &self.body {
-            Body::Broker(it) => it.run(context).await,
-            Body::Client(_) => Err(Failure::new("a check of brokers", "a check of clients")),
-        }
-    }
-
-    pub(crate) async fn play(&self, session: &mut Session<'_>) -> Result<(), Stop> {
-        match &self.body {
-            Body::Client(it) => it.play(session).await,
-            Body::Broker(_) => Err(Failure::new("a check of clients", "a check of brokers").into()),
-        }
+        self.body.run(context).await
     }
 }
 
@@ -328,16 +305,5 @@ trait Run {
 impl<F: AsyncFn(&mut Context) -> Result<(), Failure>> Run for F {
     fn run<'a>(&'a self, context: &'a mut Context) -> LocalBoxFuture<'a, Result<(), Failure>> {
         Box::pin(self(context))
-    }
-}
-
-/// The same, for a client.
-trait Play {
-    fn play<'a>(&'a self, session: &'a mut Session<'_>) -> LocalBoxFuture<'a, Result<(), Stop>>;
-}
-
-impl<F: AsyncFn(&mut Session<'_>) -> Result<(), Stop>> Play for F {
-    fn play<'a>(&'a self, session: &'a mut Session<'_>) -> LocalBoxFuture<'a, Result<(), Stop>> {
-        Box::pin(self(session))
     }
 }

@@ -24,6 +24,7 @@ use std::time::Instant;
 
 use clap::{Args, Parser, Subcommand};
 
+use crate::catalog;
 use crate::check::Check;
 use crate::checks;
 use crate::context::PREFIX;
@@ -286,7 +287,9 @@ fn profile(
     output: Option<&Path>,
     out: &mut impl Write,
 ) -> Result<ExitCode, Complaint> {
-    let report = read(result)?;
+    let mut report = read(result)?;
+    let names = report.results.iter().map(|result| result.check.as_str());
+    report.edition = report.edition.or_else(|| Some(catalog::edition_of(names)));
     if !report.queue_limits.is_empty() {
         eprintln!(
             "note: the queues of this run were limited, so some deviations may be due to a policy"

@@ -132,7 +132,7 @@ impl Context {
     /// What a well-behaved client says in the handshake: the user under test by PLAIN, all capabilities of RabbitMQ's
     /// clients, the server's limits, no heartbeats.
     pub fn login(&self) -> Login {
-        self.target.login()
+        Login::of(&self.target)
     }
 
     /// As [`login`](Self::login), with [`STAND_IN_PASSWORD`]: for a login that is malformed or

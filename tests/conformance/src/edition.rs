@@ -11,7 +11,7 @@ pub(crate) const LAST_UNNAMED: u32 = 2;
 pub(crate) const TRIES_EXTENSIONS: u32 = 3;
 
 /// A change to existing checks. What an older profile says about them may be out of date.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Change {
     pub(crate) edition: u32,
     /// An older check that needs what the changed ones need now. A broker that deviates from it may

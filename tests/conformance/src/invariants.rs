@@ -116,6 +116,6 @@ impl Invariant {
                 )
                 .harm(Harm::Messages),
         };
-        rule.since(5).run(async |_| Ok(()))
+        rule.since(5).without_body()
     }
 }

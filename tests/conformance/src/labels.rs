@@ -7,12 +7,15 @@ use crate::extension::Extension;
 use crate::harm::Harm;
 
 /// The [`Builder`](crate::check::Builder) of a check sets them.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Labels {
     pub(crate) stated_harm: Option<Harm>,
     pub(crate) since: u32,
     pub(crate) changes: &'static [Change],
     pub(crate) promised_by: Option<Extension>,
+    /// The observer's rules and the checks of clients state no damage, because they fail only at
+    /// what they guard.
+    pub(crate) failure_is_damage: bool,
 }
 
 impl Default for Labels {
@@ -22,6 +25,7 @@ impl Default for Labels {
             since: 1,
             changes: &[],
             promised_by: None,
+            failure_is_damage: false,
         }
     }
 }

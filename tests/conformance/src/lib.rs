@@ -30,6 +30,7 @@ pub mod ending;
 mod escape;
 pub mod event;
 mod extension;
+mod extra_results;
 pub mod failure;
 mod forwarding;
 mod fuzz;

@@ -8,7 +8,6 @@ use amqp_codec::{Method, ReplyCode, ShortStr};
 use crate::escape;
 use crate::extension::SWITCHED_OFF;
 use crate::failure::Failure;
-use crate::verdict::Verdict;
 
 /// The broker's text as one line, if this method closes something because a limit is reached.
 pub(crate) fn reached(method: &Method<'_>) -> Option<String> {
@@ -38,7 +37,7 @@ pub(crate) fn message_size(method: &Method<'_>) -> Option<String> {
 /// A queue type that the operator has switched off, such as with `queue_types.quorum.enabled`.
 #[derive(Debug, Clone)]
 pub(crate) struct SwitchedOff {
-    queue_type: &'static str,
+    pub(crate) queue_type: &'static str,
     /// The broker's text as one line.
     text: String,
 }
@@ -62,14 +61,6 @@ impl SwitchedOff {
             queue_type,
             text: escape::line(&text),
         })
-    }
-
-    /// Most checks use classic queues, so a run without them proves too little to pass.
-    pub(crate) fn verdict(&self) -> Verdict {
-        match self.queue_type {
-            "classic" => Verdict::NotRun,
-            _ => Verdict::Unimplemented,
-        }
     }
 
     pub(crate) fn failure(&self) -> Failure {

@@ -7,14 +7,12 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::catalog;
 use crate::check::Check;
 use crate::edition;
 use crate::escape;
 use crate::extension::NOT_ANNOUNCED;
+use crate::extra_results;
 use crate::input;
-use crate::invariants::Invariant;
-use crate::runner::Action;
 use crate::secrets;
 
 /// The known deviations of a broker.
@@ -25,6 +23,9 @@ pub struct Profile {
     pub broker: String,
     /// The edition of the suite for which it was written.
     edition: Option<NonZeroU32>,
+    /// The edition that added the newest check which it lists.
+    #[serde(skip)]
+    newest_listed: Option<u32>,
     #[serde(default)]
     deviation: Vec<Deviation>,
 }
@@ -119,6 +120,7 @@ impl Profile {
         Self {
             broker,
             edition: None,
+            newest_listed: None,
             deviation,
         }
     }
@@ -129,12 +131,12 @@ impl Profile {
     /// not pass. A profile that names no edition is of edition 1, or 2 if it lists a check that edition 1 did not have.
     #[must_use]
     pub fn with_newer_checks(self) -> Self {
-        self.with_edition(edition::LATEST)
+        self.with_edition(Some(edition::LATEST))
     }
 
-    pub(crate) fn with_edition(self, edition: u32) -> Self {
+    pub(crate) fn with_edition(self, edition: Option<u32>) -> Self {
         Self {
-            edition: NonZeroU32::new(edition),
+            edition: edition.and_then(NonZeroU32::new),
             ..self
         }
     }
@@ -160,23 +162,19 @@ impl Profile {
             name: name.to_owned(),
             error: Box::new(serde::de::Error::custom(secrets::toml_error(&error, text))),
         })?;
+        let extra: Vec<_> = extra_results::rules().collect();
         let mut seen = BTreeMap::new();
         for deviation in &profile.deviation {
             let name = name.to_owned();
             let check = deviation.check.clone();
-            let mut names = checks
-                .iter()
-                .map(|it| it.name)
-                .chain(Action::ALL.map(Action::name))
-                .chain(Invariant::ALL.map(|invariant| invariant.rule().name));
-            if !names.any(|it| it == check) {
+            if !checks.iter().chain(&extra).any(|known| known.name == check) {
                 return Err(ProfileError::UnknownCheck { name, check });
             }
             if seen.insert(&deviation.check, ()).is_some() {
                 return Err(ProfileError::Twice { name, check });
             }
         }
-        Ok(profile)
+        Ok(profile.dated(checks))
     }
 
     /// The known deviation from this check.
@@ -198,16 +196,37 @@ impl Profile {
         format!("{how} edition {}", self.edition())
     }
 
-    pub(crate) fn edition(&self) -> u32 {
-        let listed = self.deviation.iter().map(|it| it.check.as_str());
-        let at_least = || catalog::edition_of(listed).min(edition::LAST_UNNAMED);
-        self.edition.map_or_else(at_least, NonZeroU32::get)
+    /// Learns from these checks what edition to assume if the profile names none.
+    pub(crate) fn dated(self, checks: &[Check]) -> Self {
+        let extra: Vec<_> = extra_results::rules().collect();
+        let known = checks.iter().chain(&extra);
+        let listed = known.filter(|check| self.deviation(check.name).is_some());
+        Self {
+            newest_listed: listed.map(|check| check.labels.since).max(),
+            ..self
+        }
+    }
+
+    fn edition(&self) -> u32 {
+        let assumed = self.newest_listed.unwrap_or(1).min(edition::LAST_UNNAMED);
+        self.edition.map_or(assumed, NonZeroU32::get)
     }
 
     /// Whether the profile was written before the check was as it is now.
-    pub(crate) fn predates(&self, check: &str) -> bool {
-        let instead = |check: &str| Some(self.deviation(check)?.instead.as_slice());
-        catalog::is_newer(check, self.edition(), instead)
+    pub(crate) fn predates(&self, check: &Check) -> bool {
+        let edition = self.edition();
+        let entry = self.deviation(check.name);
+        let lists = |check: &str| self.deviation(check).is_some();
+        let expects = |found: &&str| entry.is_some_and(|entry| entry.covers(found));
+
+        let has_changed = check
+            .labels
+            .changes
+            .iter()
+            .filter(|change| change.edition > edition)
+            .filter(|change| change.corrects.is_empty() || change.corrects.iter().any(expects))
+            .any(|change| entry.is_some() || change.like.is_some_and(lists));
+        has_changed || (check.labels.since > edition && entry.is_none())
     }
 
     /// Whether the profile was written when the check gave up at a capability that is not announced.
@@ -215,7 +234,7 @@ impl Profile {
         let gave_up = self
             .deviation(check)
             .is_none_or(|it| it.covers(NOT_ANNOUNCED));
-        gave_up && catalog::is_built_in(check) && self.edition() < edition::TRIES_EXTENSIONS
+        gave_up && self.edition() < edition::TRIES_EXTENSIONS
     }
 }
 

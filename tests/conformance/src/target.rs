@@ -10,7 +10,6 @@ use url::{Host, Position, Url};
 
 use crate::addresses::Addresses;
 use crate::alarm::Alarm;
-use crate::connection::Login;
 use crate::stream::Stream;
 pub use crate::tls::TlsError;
 use crate::tls::{self, Tls};
@@ -218,11 +217,6 @@ impl Target {
         Some(format!(
             "the URL has no password, and the variable {name} {state}"
         ))
-    }
-
-    /// What a well-behaved client says in the handshake.
-    pub(crate) fn login(&self) -> Login {
-        Login::plain(&self.user, &self.password, self.vhost.clone())
     }
 }
 

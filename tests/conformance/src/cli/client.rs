@@ -13,7 +13,7 @@ use super::common::{Common, Plan, interrupt, prepare_files, write_files};
 use super::progress::Progress;
 use super::{Complaint, say, status, text};
 use crate::check::Check;
-use crate::client::{self, Run};
+use crate::client::{self, ClientCheck, Run};
 use crate::report::{self, ADAPTER, CheckResult, Report};
 use crate::verdict::Verdict;
 
@@ -32,16 +32,19 @@ pub(super) async fn check(
 ) -> Result<ExitCode, Complaint> {
     let common = &arguments.common;
     let mut checks = client::all();
-    let plan = Plan::new(common, &checks)?;
-    checks.retain(|check| plan.wants(check));
+    let plan = Plan::new(common, &client::rules())?;
+    checks.retain(|check| plan.wants(&check.rule));
     if checks.is_empty() {
         return Err(Complaint::usage("no check is left"));
     }
     if common.list {
-        let lines: String = checks.iter().map(|check| listed(check, common)).collect();
+        let lines: String = checks
+            .iter()
+            .map(|check| listed(&check.rule, common))
+            .collect();
         return say(out, &lines).map(|()| ExitCode::SUCCESS);
     }
-    prepare_files(common, &checks)?;
+    prepare_files(common, checks.iter().map(|check| &check.rule))?;
     let interrupted = Cell::new(false);
     let run = Run {
         command: &arguments.command,
@@ -81,7 +84,11 @@ fn listed(check: &Check, common: &Common) -> String {
     }
 }
 
-async fn report(run: &Run<'_>, checks: &[Check], common: &Common) -> Result<Report, Complaint> {
+async fn report(
+    run: &Run<'_>,
+    checks: &[ClientCheck],
+    common: &Common,
+) -> Result<Report, Complaint> {
     let began = Instant::now();
     let progress = Progress::new(checks.len(), common.strict);
     let all = async {

@@ -106,7 +106,10 @@ pub(super) fn factor(text: &str) -> Result<f64, String> {
 }
 
 /// Whether the files can be written is known before the run, not after it.
-pub(super) fn prepare_files(arguments: &Common, checks: &[Check]) -> Result<(), Complaint> {
+pub(super) fn prepare_files<'a>(
+    arguments: &Common,
+    checks: impl IntoIterator<Item = &'a Check>,
+) -> Result<(), Complaint> {
     arguments.files.prepare()?;
     if let Some(directory) = &arguments.transcripts {
         for check in checks {

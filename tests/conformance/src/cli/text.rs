@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use super::{Common, PASSWORD, Plan, Ran, RunArguments, advice, lost_without_cause};
 use crate::check::{Check, Level};
+use crate::checks;
 use crate::edition;
 use crate::escape;
 use crate::extension::SWITCHED_OFF;
@@ -244,7 +245,11 @@ fn repeat(
     let mut words = vec!["--filter".to_owned(), filter];
     words.extend(chopped.then(|| "--chop".to_owned()));
     // A newer check fails the run if an older one needs it, and that one does not run again.
-    let newer = plan.profile.as_ref().is_some_and(|it| it.predates(name));
+    let newer = plan.profile.as_ref().is_some_and(|it| {
+        checks::all()
+            .iter()
+            .any(|check| check.name == name && it.predates(check))
+    });
     words.extend((newer && result.fails(false)).then(|| "--newer-checks".to_owned()));
     words.extend(hurting(arguments).filter(|_| hurts));
     command(arguments, target, words)

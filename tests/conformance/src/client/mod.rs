@@ -1,11 +1,12 @@
 //! The suite for clients. It plays the server on loopback, and drives the client through an adapter: a program that takes
 //! calls, and reports what the application sees, as docs/writing-an-adapter.md describes.
 //!
-//! Each module uses only those after it: `checks`, `steps`, `session`, and then its two sides, `application` with `adapter`,
+//! Each module uses only those after it: `checks`, `check`, `steps`, `session`, and then its two sides, `application` with `adapter`,
 //! and `server` with `frames`.
 
 mod adapter;
 mod application;
+mod check;
 mod checks;
 mod frames;
 mod server;
@@ -30,7 +31,8 @@ use crate::report::{Breaches, CheckResult};
 use crate::runner::{INTERRUPTED, PANIC};
 use crate::transcript::Transcript;
 
-pub(crate) use checks::all;
+pub(crate) use check::ClientCheck;
+pub(crate) use checks::{all, rules};
 pub(crate) use session::{Session, Stop};
 
 /// What is found of a check in which the adapter did not keep to the dialogue.
@@ -64,12 +66,12 @@ impl Run<'_> {
     /// check when it ends.
     pub(crate) async fn all(
         &self,
-        checks: &[Check],
+        checks: &[ClientCheck],
         done: impl Fn(&CheckResult),
     ) -> Vec<CheckResult> {
-        let mut checks: Vec<(usize, &Check)> = checks.iter().enumerate().collect();
+        let mut checks: Vec<(usize, &ClientCheck)> = checks.iter().enumerate().collect();
         // Those that take long begin first: the others run while they wait.
-        checks.sort_by_key(|(_, check)| Reverse(check.deadline));
+        checks.sort_by_key(|(_, check)| Reverse(check.rule.deadline));
         let breaches: RefCell<Breaches> = RefCell::default();
         let results = stream::iter(checks)
             .map(|(order, check)| self.one(order, check, &breaches))
@@ -80,10 +82,15 @@ impl Run<'_> {
         results
     }
 
-    async fn one(&self, order: usize, check: &Check, breaches: &RefCell<Breaches>) -> CheckResult {
+    async fn one(
+        &self,
+        order: usize,
+        check: &ClientCheck,
+        breaches: &RefCell<Breaches>,
+    ) -> CheckResult {
         let (transcript, began) = (Transcript::new(), Instant::now());
         // Heartbeat intervals do not shrink with the factor.
-        let deadline = check.deadline.mul_f64(self.timeout_factor.max(1.0));
+        let deadline = check.rule.deadline.mul_f64(self.timeout_factor.max(1.0));
         let mut broken: Vec<Breach> = Vec::new();
         let played = self.attempt(&transcript, async |session| {
             let late = || Failure::new(format_args!("an end within {deadline:?}"), TIMEOUT);
@@ -99,15 +106,15 @@ impl Run<'_> {
         };
         let played = tokio::select! {
             biased;
-            () = interrupted => return CheckResult::not_run(order, check, INTERRUPTED),
+            () = interrupted => return CheckResult::not_run(order, &check.rule, INTERRUPTED),
             played = played => played,
         };
         let result = CheckResult {
             seconds: began.elapsed().as_secs_f64(),
             transcript: transcript.to_string(),
-            ..self.judge(order, check, played)
+            ..self.judge(order, &check.rule, played)
         };
-        if check.level != Level::Silent {
+        if check.rule.level != Level::Silent {
             breaches
                 .borrow_mut()
                 .add(&broken, &result, self.profile, |_| true);

@@ -4,6 +4,7 @@ use amqp_wire::plain_login;
 use super::Connection;
 use crate::extension::{Extension, not_announced};
 use crate::failure::Failure;
+use crate::target::Target;
 
 /// What a client says in the handshake. [`Context::login`](crate::Context::login) makes one.
 #[derive(Debug, Clone)]
@@ -150,6 +151,11 @@ impl Connection {
 }
 
 impl Login {
+    /// What a well-behaved client says to this target.
+    pub(crate) fn of(target: &Target) -> Self {
+        Self::plain(&target.user, &target.password, target.vhost.clone())
+    }
+
     /// PLAIN, with what a well-behaved client says besides.
     pub(crate) fn plain(user: &str, password: &str, vhost: ShortStr<'static>) -> Self {
         let start_ok: connection::StartOk<'static> =

@@ -181,7 +181,7 @@ impl<'a> Broker<'a> {
 
     /// A connection after the handshake.
     pub(crate) async fn open(&self) -> Result<Connection, Failure> {
-        self.open_as(&self.target.login()).await
+        self.open_as(&Login::of(self.target)).await
     }
 
     pub(crate) async fn open_as(&self, login: &Login) -> Result<Connection, Failure> {

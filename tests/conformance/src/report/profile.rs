@@ -1,7 +1,6 @@
 use std::collections::BTreeMap;
 
 use super::{CheckResult, Report};
-use crate::catalog;
 use crate::escape;
 use crate::profile::{Deviation, Profile};
 use crate::verdict::Verdict;
@@ -16,16 +15,13 @@ pub fn first_profile(report: &Report) -> Result<String, toml::ser::Error> {
     for result in &report.results {
         checks.entry(&result.check).or_default().push(result);
     }
-    let edition = report
-        .edition
-        .unwrap_or_else(|| catalog::edition_of(checks.keys().copied()));
     // A check that passes in one way and fails in the other has no deviation that would hold for both.
     let deviations = checks
         .into_values()
         .filter(|results| results.iter().all(|it| deviates(it)))
         .map(|results| deviation(&results));
     let profile = Profile::new(escape::line(&report.broker), deviations.collect());
-    let mut text = toml::to_string(&profile.with_edition(edition))?;
+    let mut text = toml::to_string(&profile.with_edition(report.edition))?;
     if report.results.iter().any(CheckResult::is_small) {
         text += "\n# The heavy checks ran small, so the deviations that need --full-size are missing.\n";
     }

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 
 use super::circumstance::{Circumstance, NEWER, UNSUPPORTED};
 use super::stored::StoredResult;
-use crate::catalog;
 use crate::check::{Check, Level};
 use crate::damage::Damage;
 use crate::ending::{Ended, Ending};
@@ -13,6 +12,7 @@ use crate::escape;
 use crate::event::END;
 use crate::failure::Failure;
 use crate::harm::Harm;
+use crate::labels::Labels;
 use crate::profile::Profile;
 use crate::verdict::{IN_PART, Verdict};
 
@@ -63,6 +63,9 @@ pub struct CheckResult {
     /// The check does not pass, and is newer than the profile.
     #[serde(skip)]
     pub(crate) is_newer: bool,
+    /// Those of its check. A stored result has the default.
+    #[serde(skip)]
+    pub(crate) labels: Labels,
 }
 
 impl CheckResult {
@@ -97,7 +100,7 @@ impl CheckResult {
             result.count_loss();
             return result;
         }
-        result.excused(profile.filter(|profile| profile.predates(check.name)))
+        result.excused(profile.filter(|profile| profile.predates(check)))
     }
 
     /// As [`judge`](Self::judge), even if the check is newer than the profile.
@@ -129,6 +132,7 @@ impl CheckResult {
             damage: None,
             circumstance: None,
             is_newer: false,
+            labels: check.labels,
         }
     }
 
@@ -172,8 +176,7 @@ impl CheckResult {
     /// The broker may simply not have the feature. With a capability, the run has found that out.
     pub(crate) fn is_not_built(&self) -> bool {
         let lacks: bool = self.verdict == Verdict::Unimplemented
-            || (self.verdict == Verdict::Extension
-                && catalog::labels(&self.check).promised_by.is_none());
+            || (self.verdict == Verdict::Extension && self.labels.promised_by.is_none());
         lacks && !self.has_internal_error()
     }
 

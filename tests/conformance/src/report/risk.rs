@@ -1,7 +1,6 @@
 //! Decides which results have the mark "messages are at risk".
 
 use super::CheckResult;
-use crate::catalog;
 use crate::damage::Damage;
 use crate::extension::NOT_ANNOUNCED;
 use crate::failure::is_refusal;
@@ -11,7 +10,7 @@ use crate::verdict::Verdict;
 impl CheckResult {
     /// What is at stake in this result. Messages are at risk only if the check has found that.
     pub(crate) fn harm(&self) -> Harm {
-        match catalog::labels(&self.check).harm() {
+        match self.labels.harm() {
             // A basic check can have the mark of a check that was blamed on it.
             _ if self.has_broken_its_rule() && self.damage.is_some() => Harm::Messages,
             Harm::Messages if !self.implies_damage() => Harm::Valid,
@@ -19,10 +18,9 @@ impl CheckResult {
         }
     }
 
-    /// The observer's rules and the checks of clients fail only at what they guard.
     fn implies_damage(&self) -> bool {
         let is_refused = self.found.as_deref().is_some_and(is_refusal);
-        !catalog::is_check_of_brokers(&self.check) && self.has_broken_its_rule() && !is_refused
+        self.labels.failure_is_damage && self.has_broken_its_rule() && !is_refused
     }
 
     /// A result keeps the first damage that it is to blame for.
@@ -33,7 +31,7 @@ impl CheckResult {
     }
 
     pub(crate) fn may_have_mark(&self) -> bool {
-        catalog::labels(&self.check).harm() == Harm::Messages && self.has_broken_its_rule()
+        self.labels.harm() == Harm::Messages && self.has_broken_its_rule()
     }
 
     /// The check has tried its rule, and has not passed.

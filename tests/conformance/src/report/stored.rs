@@ -10,6 +10,7 @@ use crate::check::Level;
 use crate::damage::Damage;
 use crate::ending::Ended;
 use crate::incident::Incident;
+use crate::labels::Labels;
 use crate::verdict::Verdict;
 
 /// The fields of [`Report`], and the damage of its results.
@@ -97,6 +98,7 @@ impl From<StoredResult> for CheckResult {
         let mut result = Self {
             order: 0,
             damage: None,
+            labels: Labels::default(),
             circumstance: None,
             is_newer: says_newer && stored.instead.is_none(),
             check: stored.check,

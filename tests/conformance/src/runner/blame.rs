@@ -25,10 +25,12 @@ use amqp_codec::Table;
 use amqp_codec::observer::Breach;
 
 use super::case::{Case, CaseKey, Ran, is_basic};
-use super::teardown::{Action, Fault};
+use super::teardown::Fault;
 use super::{Found, Run};
 use crate::basics::{Defect, LAST};
+use crate::catalog;
 use crate::event::SILENCE;
+use crate::extra_results::Action;
 use crate::failure::FailureKind;
 use crate::incident::Incident;
 use crate::profile::Profile;
@@ -106,7 +108,7 @@ impl<'a> Blame<'a> {
     pub(super) fn add_teardown_fault(&mut self, fault: Fault, ran: &Ran) {
         let older: Option<&Profile> = self
             .profile
-            .filter(|profile| profile.predates(fault.action.name()))
+            .filter(|profile| profile.predates(&fault.action.rule()))
             .or(self.older_profile(ran));
         let is_worse = |(known, result): &(Fault, CheckResult)| {
             let is_first_fatal: bool = known.lost.is_none() && fault.lost.is_some();
@@ -325,9 +327,11 @@ impl<'a> Blame<'a> {
 
     /// The profile, if the check is newer than it.
     fn older_profile(&self, ran: &Ran) -> Option<&'a Profile> {
-        let name: &str = ran.case.check.name;
+        let check = &ran.case.check;
+        // A check of one's own belongs to no edition.
+        let has_tried = ran.unannounced && catalog::is_check_of_brokers(check.name);
         self.profile.filter(|profile| {
-            profile.predates(name) || (ran.unannounced && profile.predates_trying(name))
+            profile.predates(check) || (has_tried && profile.predates_trying(check.name))
         })
     }
 }

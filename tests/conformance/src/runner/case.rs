@@ -383,7 +383,11 @@ fn without_queue_type(mut result: CheckResult, switched_off: &SwitchedOff) -> Ch
     if result.instead.iter().flatten().any(|known| *known == found) {
         result.verdict = Verdict::Deviation;
     } else {
-        result.verdict = switched_off.verdict();
+        result.verdict = match switched_off.queue_type {
+            // Most checks use classic queues, so a run without them proves too little to pass.
+            "classic" => Verdict::NotRun,
+            _ => Verdict::Unimplemented,
+        };
         result.forget_profile();
     }
     (result.expected, result.found) = (Some(expected), Some(found));

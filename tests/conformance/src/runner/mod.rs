@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 use crate::basics::{Defects, LAST};
 use crate::check::Check;
+use crate::checks;
 use crate::control::Control;
 use crate::extension::Unannounced;
 use crate::failure::ALARM;
@@ -42,7 +43,6 @@ use refused::Refused;
 use teardown::TeardownDefects;
 
 pub use case::PANIC;
-pub(crate) use teardown::Action;
 
 /// What is [found](CheckResult::found) of checks that were not run because the broker did not come back.
 pub const BROKER_GONE: &str = "the broker went away";
@@ -153,6 +153,8 @@ pub(crate) async fn run_sharing_alarm(
     options: &Options,
     mut done: impl FnMut(&CheckResult),
 ) -> Found {
+    // A profile that was not parsed has not met the checks yet.
+    let profile = profile.map(|profile| profile.clone().dated(&checks::all()));
     let cases = cases(checks, options);
     let run = Rc::new(Run {
         id: format!("{:08x}", rand::random::<u32>()),
@@ -168,7 +170,7 @@ pub(crate) async fn run_sharing_alarm(
         unannounced: Rc::default(),
         teardown_defects: TeardownDefects::default(),
     });
-    let mut progress = Progress::new(&run, &cases, profile, &mut done);
+    let mut progress = Progress::new(&run, &cases, profile.as_ref(), &mut done);
     let (mut last, cases): (VecDeque<Case>, VecDeque<Case>) =
         cases.into_iter().partition(|case| case.check.name == LAST);
     let (mut alone, mut others): (VecDeque<Case>, VecDeque<Case>) = cases

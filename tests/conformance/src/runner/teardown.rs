@@ -19,13 +19,12 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use super::Run;
-use crate::basics::{self, Defect};
-use crate::check::Source::Spec;
-use crate::check::{Check, check};
+use crate::basics::Defect;
 use crate::connection::{BRIEF, Connection};
 use crate::context::{Context, PREFIX};
 use crate::ending::{Ended, Ending};
 use crate::event::SILENCE;
+use crate::extra_results::Action;
 use crate::failure::{Failure, TIMEOUT};
 use crate::incident::Lost;
 use crate::leftovers::{Leftovers, delete};
@@ -34,64 +33,6 @@ use crate::wire::{Chop, Wire};
 
 /// How long an answer may take. A whole action may take twice that.
 const PATIENCE: Duration = Duration::from_secs(5);
-
-/// A part of the teardown.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Action {
-    Cancel,
-    Close,
-    DeleteQueues,
-    DeleteExchanges,
-}
-
-impl Action {
-    pub(crate) const ALL: [Self; 4] = [
-        Self::Cancel,
-        Self::Close,
-        Self::DeleteQueues,
-        Self::DeleteExchanges,
-    ];
-
-    /// The name of its result, which is there only if it has failed.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Cancel => "basic.cancel/in-teardown",
-            Self::Close => "connection.close/in-teardown",
-            Self::DeleteQueues => "queue.delete/in-teardown",
-            Self::DeleteExchanges => "exchange.delete/in-teardown",
-        }
-    }
-
-    /// Its rule, as a check that is never run.
-    pub(crate) fn rule(self) -> Check {
-        let (method, rule) = match self {
-            Self::Cancel => ("basic.cancel", "a cancel is answered by cancel-ok"),
-            Self::Close => (
-                "connection.close",
-                "a close is answered by close-ok, whatever was done before",
-            ),
-            Self::DeleteQueues => ("queue.delete", "a queue is deleted, or said not to exist"),
-            Self::DeleteExchanges => (
-                "exchange.delete",
-                "an exchange is deleted, or said not to exist",
-            ),
-        };
-        check(self.name())
-            .must(Spec(method), rule)
-            .since(2)
-            .run(async |_| Ok(()))
-    }
-
-    /// The check of the same method.
-    pub(super) fn basic(self) -> &'static str {
-        match self {
-            Self::Cancel => basics::CANCEL,
-            Self::Close => basics::CLOSE,
-            Self::DeleteQueues => basics::DELETE_QUEUE,
-            Self::DeleteExchanges => basics::DELETE_EXCHANGE,
-        }
-    }
-}
 
 /// What went wrong in the teardown of a check.
 #[derive(Debug)]

@@ -3,16 +3,17 @@
 use amqp_codec::{DecodedFrame, MethodId, basic};
 
 use super::CONFIRMS;
-use crate::check::{Builder, Check, Source, check};
+use crate::check::{Builder, Source, check};
 use crate::client::Stop;
 use crate::client::application::{Offer, Told};
+use crate::client::check::ClientCheck;
 use crate::client::frames::method;
 use crate::client::steps::{ACKED, REFUSED, ack, declared, message, nack, on_queue, with};
 use crate::edition;
 use crate::event::SILENCE;
 use crate::harm::Harm;
 
-pub(super) fn checks() -> Vec<Check> {
+pub(super) fn checks() -> Vec<ClientCheck> {
     [sequences(), numbers(), invalid()]
         .into_iter()
         .flatten()
@@ -24,7 +25,7 @@ fn sequence(
     check: Builder,
     confirms: fn(u16) -> Vec<DecodedFrame>,
     outcomes: &'static [&[Told]],
-) -> Check {
+) -> ClientCheck {
     check.play(async move |s| {
         s.begin("confirm").await?;
         let (channel, publishes) = s.publishes(outcomes.len()).await?;
@@ -33,7 +34,7 @@ fn sequence(
     })
 }
 
-fn sequences() -> Vec<Check> {
+fn sequences() -> Vec<ClientCheck> {
     vec![
         sequence(
             check("confirms/ack")
@@ -113,7 +114,7 @@ fn sequences() -> Vec<Check> {
     ]
 }
 
-fn numbers() -> Vec<Check> {
+fn numbers() -> Vec<ClientCheck> {
     vec![
         check("confirms/one-after-another")
             .rabbitmq(CONFIRMS, "a confirm is about its own publish, whatever became of the ones before")
@@ -228,7 +229,7 @@ fn numbers() -> Vec<Check> {
     ]
 }
 
-fn invalid() -> Vec<Check> {
+fn invalid() -> Vec<ClientCheck> {
     vec![
         check("confirms/unknown-number")
             .silent(

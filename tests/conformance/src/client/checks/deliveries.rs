@@ -6,22 +6,23 @@ use serde_json::json;
 
 use super::fields::same;
 use crate::check::Source::{Spec, Text};
-use crate::check::{Check, check};
+use crate::check::check;
 use crate::client::application::{Offer, Seen, Told};
+use crate::client::check::ClientCheck;
 use crate::client::frames::content;
 use crate::client::server::Settled::{Acked, Discarded, Requeued};
 use crate::client::steps::{Consumer, MOMENT, QUEUE, is_whole, large, on_queue};
 use crate::failure::{Failure, ensure, ensure_eq};
 use crate::harm::Harm;
 
-pub(super) fn checks() -> Vec<Check> {
+pub(super) fn checks() -> Vec<ClientCheck> {
     [arriving(), settling(), consumers()]
         .into_iter()
         .flatten()
         .collect()
 }
 
-fn arriving() -> Vec<Check> {
+fn arriving() -> Vec<ClientCheck> {
     vec![
         check("deliveries/fields")
             .must(
@@ -164,7 +165,7 @@ fn arriving() -> Vec<Check> {
     ]
 }
 
-fn settling() -> Vec<Check> {
+fn settling() -> Vec<ClientCheck> {
     vec![
         check("deliveries/ack")
             .must(Spec("basic.ack"), "an ack without `multiple` settles one delivery, and the others stay open")
@@ -258,7 +259,7 @@ fn settling() -> Vec<Check> {
     ]
 }
 
-fn consumers() -> Vec<Check> {
+fn consumers() -> Vec<ClientCheck> {
     vec![
         check("deliveries/with-consume-ok")
             .must(Spec("basic.consume-ok"), "deliveries can follow consume-ok at once")

@@ -7,8 +7,9 @@ use serde_json::json;
 
 use super::CONFIRMS;
 use crate::check::Source::{RabbitMq, Spec, Text};
-use crate::check::{Builder, Check, Source, check};
+use crate::check::{Builder, Source, check};
 use crate::client::application::{Call, Offer, Seen, Told};
+use crate::client::check::ClientCheck;
 use crate::client::frames::{encode, method};
 use crate::client::server::Mode;
 use crate::client::steps::{
@@ -23,7 +24,7 @@ use crate::harm::Harm;
 const EXCEPTIONS: Source = Text("4.8.1 Exceptions");
 const CLOSURE: Source = Text("4.5 Channel Closure");
 
-pub(super) fn checks() -> Vec<Check> {
+pub(super) fn checks() -> Vec<ClientCheck> {
     [
         of_confirms(),
         of_calls(),
@@ -67,7 +68,7 @@ impl Ending {
     }
 }
 
-fn of_confirms() -> Vec<Check> {
+fn of_confirms() -> Vec<ClientCheck> {
     let ends = |name: &'static str, ending: Ending| {
         check(name)
             .rabbitmq(
@@ -106,7 +107,7 @@ fn of_confirms() -> Vec<Check> {
     ]
 }
 
-fn of_calls() -> Vec<Check> {
+fn of_calls() -> Vec<ClientCheck> {
     let ends = |name: &'static str, ending: Ending| {
         check(name)
             .must(
@@ -206,7 +207,7 @@ fn of_calls() -> Vec<Check> {
     ]
 }
 
-fn of_consumers() -> Vec<Check> {
+fn of_consumers() -> Vec<ClientCheck> {
     let ends = |name: &'static str, ending: Ending| {
         check(name)
             .must(CLOSURE, "a consumer ends with its channel, and an application that is not told waits for ever")
@@ -246,7 +247,7 @@ fn of_consumers() -> Vec<Check> {
     ]
 }
 
-fn handshakes() -> Vec<Check> {
+fn handshakes() -> Vec<ClientCheck> {
     let crossing = |check: Builder| check.expects("close-ok, and the call ends");
     vec![
         check("endings/channel-close-ok")
@@ -342,7 +343,7 @@ fn handshakes() -> Vec<Check> {
     ]
 }
 
-fn afterwards() -> Vec<Check> {
+fn afterwards() -> Vec<ClientCheck> {
     vec![
         check("endings/other-channels-go-on")
             .must(EXCEPTIONS, "an error of a channel ends that channel alone")

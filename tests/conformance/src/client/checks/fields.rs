@@ -5,8 +5,9 @@ use amqp_codec::{Array, Decimal, Limits, LongStr, ShortStr, Table, Value as Fiel
 use serde_json::{Value, json};
 
 use crate::check::Source::{RabbitMq, Spec, Text};
-use crate::check::{Builder, Check, Source, check};
+use crate::check::{Builder, Source, check};
 use crate::client::application::Message;
+use crate::client::check::ClientCheck;
 use crate::client::frames::content;
 use crate::client::steps::{message, with};
 use crate::client::{Session, Stop};
@@ -15,7 +16,7 @@ use crate::failure::{Failure, ensure};
 const TABLES: Source = Text("4.2.5.5 Field Tables");
 const ERRATA: &str = "AMQP 0-9-1 Errata";
 
-pub(super) fn checks() -> Vec<Check> {
+pub(super) fn checks() -> Vec<ClientCheck> {
     [types(), not_utf_8(), properties()]
         .into_iter()
         .flatten()
@@ -108,7 +109,7 @@ fn has_headers(message: Message, headers: &Table<'_>) -> Result<(), Failure> {
 }
 
 /// A last header shows whether the ones before it were read with their true lengths.
-fn headers(check: Builder, headers: fn() -> Table<'static>) -> Check {
+fn headers(check: Builder, headers: fn() -> Table<'static>) -> ClientCheck {
     check
         .expects("the application gets these values")
         .play(async move |s| {
@@ -119,7 +120,7 @@ fn headers(check: Builder, headers: fn() -> Table<'static>) -> Check {
         })
 }
 
-fn types() -> Vec<Check> {
+fn types() -> Vec<ClientCheck> {
     vec![
         headers(
             check("fields/signed-integers")
@@ -205,7 +206,7 @@ fn types() -> Vec<Check> {
 }
 
 /// The message must arrive. A client that replaces the bytes is not strict.
-fn not_utf_8() -> Vec<Check> {
+fn not_utf_8() -> Vec<ClientCheck> {
     const BYTES: &[u8] = b"caf\xe9\xff";
     vec![
         check("fields/header-that-is-not-utf-8")
@@ -242,7 +243,7 @@ fn not_utf_8() -> Vec<Check> {
     ]
 }
 
-fn properties() -> Vec<Check> {
+fn properties() -> Vec<ClientCheck> {
     vec![
         check("fields/all-properties")
             .must(Text("4.2.6.1 The Content Header"), "the flags say which properties follow, in their fixed order")

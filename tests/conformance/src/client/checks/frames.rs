@@ -5,8 +5,9 @@ use amqp_codec::{DecodedFrame, Method, MethodId, ShortStr, table};
 use serde_json::{Value, json};
 
 use crate::check::Source::{Spec, Text};
-use crate::check::{Builder, Check, Source, check};
+use crate::check::{Builder, Source, check};
 use crate::client::application::{Offer, Told};
+use crate::client::check::ClientCheck;
 use crate::client::frames::{body, content, encode};
 use crate::client::steps::{Consumer, is_whole, large, message, on_queue, with};
 use crate::client::{Session, Stop};
@@ -18,7 +19,7 @@ const FORMAT: Source = Text("4.2.3 General Frame Format");
 const CONTENT: Source = Text("4.2.6 Content Framing");
 const FRAME_MAX: Source = Spec("connection.tune-ok.frame-max");
 
-pub(super) fn checks() -> Vec<Check> {
+pub(super) fn checks() -> Vec<ClientCheck> {
     [sending(), receiving(), invalid()]
         .into_iter()
         .flatten()
@@ -43,7 +44,7 @@ async fn refuses(s: &mut Session<'_>, fields: Value) -> Result<(), Stop> {
     )?)
 }
 
-fn sending() -> Vec<Check> {
+fn sending() -> Vec<ClientCheck> {
     vec![
         check("frames/frame-max-is-kept")
             .must(FRAME_MAX, "no frame is larger than the agreed frame_max, which counts its 8 bytes of framing")
@@ -126,7 +127,7 @@ fn received(
     check: Builder,
     size: usize,
     reframe: fn(&Consumer, &[u8]) -> Vec<DecodedFrame>,
-) -> Check {
+) -> ClientCheck {
     check.expects("the message, whole").play(async move |s| {
         let consumer = s.begin_consuming().await?;
         s.send(reframe(&consumer, &large(size))).await?;
@@ -149,7 +150,7 @@ fn in_pieces<'a>(
     frames
 }
 
-fn receiving() -> Vec<Check> {
+fn receiving() -> Vec<ClientCheck> {
     vec![
         check("frames/byte-by-byte")
             .must(FORMAT, "TCP can split frames anywhere")
@@ -245,7 +246,7 @@ fn receiving() -> Vec<Check> {
     ]
 }
 
-fn invalid() -> Vec<Check> {
+fn invalid() -> Vec<ClientCheck> {
     let observe = |check: Builder, bytes: fn(&Consumer) -> Result<Vec<u8>, Failure>| {
         check.expects("anything").play(async move |s| {
             let consumer = s.begin_consuming().await?;

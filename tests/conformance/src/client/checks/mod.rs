@@ -18,11 +18,12 @@ mod races;
 mod returns;
 mod transactions;
 
+use super::check::ClientCheck;
 use crate::check::Check;
 
 const CONFIRMS: &str = "Consumer Acknowledgements and Publisher Confirms";
 
-pub(crate) fn all() -> Vec<Check> {
+pub(crate) fn all() -> Vec<ClientCheck> {
     [
         confirms::checks(),
         returns::checks(),
@@ -37,4 +38,9 @@ pub(crate) fn all() -> Vec<Check> {
     .into_iter()
     .flatten()
     .collect()
+}
+
+/// What filters and profiles need of the checks.
+pub(crate) fn rules() -> Vec<Check> {
+    all().into_iter().map(|check| check.rule).collect()
 }

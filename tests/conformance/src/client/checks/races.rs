@@ -6,8 +6,9 @@ use std::time::Instant;
 use amqp_codec::{DecodedFrame, MethodId, ReplyCode, channel};
 
 use crate::check::Source::Spec;
-use crate::check::{Check, check};
+use crate::check::check;
 use crate::client::application::{Answer, Call, Offer, Seen, Told};
+use crate::client::check::ClientCheck;
 use crate::client::frames::method;
 use crate::client::server::{Heard, Mode, Product, Settled};
 use crate::client::steps::{
@@ -21,7 +22,7 @@ use crate::harm::Harm;
 
 const CHANNEL: &str = "rabbit_channel.erl";
 
-pub(super) fn checks() -> Vec<Check> {
+pub(super) fn checks() -> Vec<ClientCheck> {
     [closed_channels(), crossing_closes(), consumers()]
         .into_iter()
         .flatten()
@@ -38,7 +39,7 @@ fn as_rabbitmq(
     }
 }
 
-fn closed_channels() -> Vec<Check> {
+fn closed_channels() -> Vec<ClientCheck> {
     vec![
         check("races/delivery-after-channel-close")
             .rabbitmq(CHANNEL, "a channel that the broker has closed still passes on the deliveries that were under way")
@@ -167,7 +168,7 @@ async fn reopen(s: &mut Session<'_>, number: u16) -> Result<&'static str, Stop> 
     }
 }
 
-fn crossing_closes() -> Vec<Check> {
+fn crossing_closes() -> Vec<ClientCheck> {
     vec![
         check("races/closes-cross-without-close-ok")
             .rabbitmq(CHANNEL, "when closes cross, the client's close-ok can end the channel before the broker's is written")
@@ -264,7 +265,7 @@ async fn close_during_a_refused_commit(s: &mut Session<'_>) -> Result<(), Stop> 
     }
 }
 
-fn consumers() -> Vec<Check> {
+fn consumers() -> Vec<ClientCheck> {
     vec![
         check("races/delivery-before-consume-ok")
             .rabbitmq(

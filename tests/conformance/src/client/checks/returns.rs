@@ -5,8 +5,9 @@ use serde_json::json;
 
 use super::CONFIRMS;
 use crate::check::Source::{RabbitMq, Spec};
-use crate::check::{Builder, Check, check};
+use crate::check::{Builder, check};
 use crate::client::application::{Call, Offer, Seen, Told};
+use crate::client::check::ClientCheck;
 use crate::client::steps::{
     ACKED, HEAD_START, MOMENT, Publish, REFUSED, ack, large, message, nack, with,
 };
@@ -16,7 +17,7 @@ use crate::harm::Harm;
 
 const RETURNED: &[Told] = &[Told::Returned];
 
-pub(super) fn checks() -> Vec<Check> {
+pub(super) fn checks() -> Vec<ClientCheck> {
     [one_message(), which_message()]
         .into_iter()
         .flatten()
@@ -37,7 +38,7 @@ async fn learns(s: &mut Session<'_>, publish: &Publish) -> Result<(), Stop> {
     }
 }
 
-fn returned_and_acked(check: Builder, size: usize) -> Check {
+fn returned_and_acked(check: Builder, size: usize) -> ClientCheck {
     let check = check.expects("the outcome `returned`, or the message as an event");
     check.play(async move |s| {
         begin(s).await?;
@@ -47,7 +48,7 @@ fn returned_and_acked(check: Builder, size: usize) -> Check {
     })
 }
 
-fn one_message() -> Vec<Check> {
+fn one_message() -> Vec<ClientCheck> {
     vec![
         returned_and_acked(
             check("returns/return-then-ack")
@@ -161,7 +162,7 @@ async fn pause_before_the_ack(s: &mut Session<'_>) -> Result<(), Stop> {
 }
 
 /// These are for clients that tie a return to its publish.
-fn which_message() -> Vec<Check> {
+fn which_message() -> Vec<ClientCheck> {
     let begin = async |s: &mut Session<'_>| {
         s.require(Offer::ReturnOutcomes)?;
         s.begin("confirm").await

@@ -4,8 +4,9 @@ use amqp_codec::{MethodId, ReplyCode, channel, tx};
 use serde_json::Value;
 
 use crate::check::Source::Spec;
-use crate::check::{Check, check};
+use crate::check::check;
 use crate::client::application::{Call, Told};
+use crate::client::check::ClientCheck;
 use crate::client::frames::method;
 use crate::client::server::{Mode, Settled};
 use crate::client::steps::{Publish, QUEUE, large, message, on, with};
@@ -51,7 +52,7 @@ async fn in_order(s: &mut Session<'_>, name: &'static str, end: MethodId) -> Res
     Ok(ensure(found == expected, words(&expected), words(&found))?)
 }
 
-pub(super) fn checks() -> Vec<Check> {
+pub(super) fn checks() -> Vec<ClientCheck> {
     vec![
         check("transactions/commit")
             .must(Spec("tx.commit"), "a commit covers the publishes that were made before it")

@@ -7,6 +7,7 @@ use tokio::time::timeout;
 
 use super::{Application, CHANNEL, MESSAGES_MAX, Seen};
 use crate::connection::Connection;
+use crate::connection::Login;
 use crate::event::Event;
 use crate::failure::{Failure, NO_CONNECTION};
 use crate::fuzz::Broker;
@@ -31,7 +32,7 @@ impl Application {
 
     pub(super) async fn connect(&mut self, broker: &Broker<'_>, frame_max: Option<u32>) -> Seen {
         self.close().await;
-        let mut login = broker.target.login();
+        let mut login = Login::of(broker.target);
         login.tune_ok = frame_max.map(|frame_max| TuneOk {
             channel_max: CHANNEL,
             frame_max,
