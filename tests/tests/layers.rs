@@ -340,6 +340,18 @@ fn broker() {
 }
 
 #[test]
+fn conformance() {
+    let files = files_of("tests/conformance");
+    let shared = ["judge", "difference", "broker", "wire", "output"];
+    let mut commands = ["suite", "client", "fuzz", "compare", "upgrade"];
+    // In both orders, because no command uses another.
+    for _ in 0..2 {
+        check(&files, &[], &[&["cli"][..], &commands, &shared].concat());
+        commands.reverse();
+    }
+}
+
+#[test]
 fn loads_of_the_benchmarks() {
     let mut files = files_of("benches");
     // Elsewhere in this package, an index and its files use each other.

@@ -10,62 +10,38 @@
 //! The suite for clients is the command `client` of [`cli`], and the fuzzer is its command `fuzz`.
 //! `upgrade-check` plays fixed scenarios on two brokers, and `compare` random sequences.
 
-mod addresses;
-mod alarm;
-mod basics;
-mod catalog;
-pub mod check;
-pub mod checks;
+// From the top: `cli`; the commands `suite`, `client`, `fuzz`, `compare` and `upgrade`, of which
+// none uses another; `judge`; `difference`; `broker`; `wire`; `output`. Each imports only from those
+// below it.
+mod broker;
 pub mod cli;
 mod client;
 mod compare;
-pub mod connection;
-pub mod context;
-pub mod control;
-mod damage;
-#[cfg(test)]
-mod digest;
-mod edition;
-pub mod ending;
-mod escape;
-pub mod event;
-mod extension;
-mod extra_results;
-pub mod failure;
-mod forwarding;
+mod difference;
 mod fuzz;
-mod harm;
-pub mod incident;
-mod input;
-mod invariants;
-mod labels;
-mod leftovers;
-mod limit;
-mod policy;
-pub mod preflight;
-pub mod profile;
-mod record;
-pub mod report;
-pub mod runner;
-mod secrets;
-mod shorthand;
-mod size;
-mod stream;
-pub mod target;
-mod tls;
-mod transcript;
+mod judge;
+mod output;
+mod suite;
 mod upgrade;
-pub mod verdict;
-pub mod verify;
-mod watch;
 mod wire;
 
-pub use check::{Check, Level, Source, check};
-pub use connection::{Confirm, Connection, Login};
-pub use context::Context;
-pub use damage::Damage;
-pub use event::{Content, Event};
-pub use failure::{Failure, ensure, ensure_eq};
-pub use profile::Profile;
-pub use target::Target;
-pub use verdict::Verdict;
+pub use broker::context::{self, Context};
+pub use broker::{control, preflight};
+pub use judge::check::{self, Check, Level, Source, check};
+pub use judge::profile::{self, Profile};
+pub use judge::verdict::{self, Verdict};
+pub use suite::{checks, runner};
+pub use wire::connection::{self, Confirm, Connection, Login};
+pub use wire::damage::Damage;
+pub use wire::event::{self, Content, Event};
+pub use wire::failure::{self, Failure, ensure, ensure_eq};
+pub use wire::target::{self, Target};
+pub use wire::{ending, incident, verify};
+
+/// What a run has found, for people and for programs.
+pub mod report {
+    pub use crate::judge::report::{
+        CheckResult, Report, causes, failure, first_profile, junit, matrix, table,
+    };
+    pub use crate::suite::document::{document, summary};
+}

@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::time::timeout;
 
-use crate::transcript::Transcript;
+use crate::wire::transcript::Transcript;
 
 /// The longest line, in bytes.
 pub(super) const LINE_MAX: usize = 4 << 20;

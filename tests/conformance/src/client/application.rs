@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 use super::Stop;
 use super::adapter::LINE_MAX;
-use crate::failure::Failure;
+use crate::wire::failure::Failure;
 
 /// How many events, and how many bytes of reports, one check takes.
 const EVENTS_MAX: usize = 10_000;

@@ -2,8 +2,12 @@
 
 use futures_util::future::LocalBoxFuture;
 
-use super::session::{Session, Stop};
-use crate::check::{Builder, Check};
+use super::session::Session;
+use super::stop::Stop;
+use crate::judge::check::{Builder, Check};
+
+/// The document of RabbitMQ that most rules on extensions cite.
+pub(super) const CONFIRMS: &str = "Consumer Acknowledgements and Publisher Confirms";
 
 pub(crate) struct ClientCheck {
     pub(crate) rule: Check,

@@ -4,7 +4,7 @@ use amqp_codec::basic::Properties;
 use amqp_codec::{ContentHeader, DecodedFrame, Method};
 use bytes::Bytes;
 
-use crate::failure::Failure;
+use crate::wire::failure::Failure;
 
 /// The largest body frame that suits every `frame_max`.
 const SMALL_FRAME: usize = 4096 - 8;

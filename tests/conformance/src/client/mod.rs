@@ -8,10 +8,12 @@ mod adapter;
 mod application;
 mod check;
 mod checks;
+pub(crate) mod command;
 mod frames;
 mod server;
 mod session;
 mod steps;
+mod stop;
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
@@ -24,16 +26,17 @@ use futures_util::{FutureExt as _, StreamExt as _, stream};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
-use crate::check::{Check, Level};
-use crate::failure::{Failure, TIMEOUT};
-use crate::profile::Profile;
-use crate::report::{Breaches, CheckResult};
-use crate::runner::{INTERRUPTED, PANIC};
-use crate::transcript::Transcript;
+use crate::judge::check::{Check, Level};
+use crate::judge::profile::Profile;
+use crate::judge::report::{Breaches, CheckResult};
+use crate::judge::status::{INTERRUPTED, PANIC};
+use crate::wire::failure::{Failure, TIMEOUT};
+use crate::wire::transcript::Transcript;
 
 pub(crate) use check::ClientCheck;
 pub(crate) use checks::{all, rules};
-pub(crate) use session::{Session, Stop};
+use session::Session;
+use stop::Stop;
 
 /// What is found of a check in which the adapter did not keep to the dialogue.
 const MISTAKE: &str = "a mistake of the adapter";

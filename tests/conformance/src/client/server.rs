@@ -20,9 +20,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::frames::{encode, method};
-use crate::failure::{Failure, NOT_READ, ensure};
-use crate::transcript::Transcript;
-use crate::watch::{Watch, broken};
+use crate::wire::failure::{Failure, NOT_READ, ensure};
+use crate::wire::transcript::Transcript;
+use crate::wire::watch::{Watch, broken};
 
 /// The message count of every queue.
 pub(super) const MESSAGES: u32 = 7;

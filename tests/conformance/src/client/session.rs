@@ -10,10 +10,10 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::adapter::Adapter;
 use super::application::{Application, Call, Seen, mistake};
 use super::server::Server;
-use crate::event::SILENCE;
-use crate::failure::Failure;
-use crate::report::UNSUPPORTED;
-use crate::transcript::Transcript;
+use super::stop::Stop;
+use crate::wire::event::SILENCE;
+use crate::wire::failure::Failure;
+use crate::wire::transcript::Transcript;
 
 /// How long a client may take for what it can do at once.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -24,21 +24,6 @@ const STEP: Duration = Duration::from_millis(50);
 const START: Duration = Duration::from_secs(30);
 /// What is found when the adapter's process ends during a check.
 const CRASH: &str = "a crash";
-
-/// Why a check ends early.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum Stop {
-    #[error(transparent)]
-    Failed(#[from] Failure),
-    /// The client lacks this.
-    #[error("{UNSUPPORTED}: {0}")]
-    Unsupported(String),
-    #[error("a mistake of the adapter: {0}")]
-    Mistake(String),
-    /// The server was late with what keeps a connection alive, so a client was right to give up.
-    #[error("the machine was too busy to keep the heartbeat interval")]
-    Busy,
-}
 
 /// What a check of a client is given.
 pub(crate) struct Session<'a> {

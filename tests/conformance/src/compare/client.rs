@@ -5,16 +5,18 @@ use amqp_codec::{Method, ReplyCode, ShortStr, basic, queue};
 
 use amqp_wire::Event::Eof;
 
-use super::describe;
-use super::kind::Class;
 use super::names::{Made, Names};
 use super::seen::{Event, Role, Seen};
 use super::sequence::{Message, Mode, Name, REPLY_QUEUE, method, short};
 use super::socket::Socket;
 use super::working::{Channel, Held, WORK};
-use crate::alarm::Alarm;
-use crate::fuzz::{Broker, probe};
-use crate::{escape, limit};
+use crate::broker::live::Broker;
+use crate::broker::probe;
+use crate::difference::describe;
+use crate::difference::kind::Class;
+use crate::output::escape;
+use crate::wire::alarm::Alarm;
+use crate::wire::limit;
 
 /// The channel that asks for the counts of queues.
 const PROBE: u16 = 2;

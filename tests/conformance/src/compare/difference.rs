@@ -2,8 +2,8 @@
 
 use super::case::Case;
 use super::features::Features;
-use super::kind::{Class, Kind};
 use super::sequence::{ODD_NAMES, QueueType};
+use crate::difference::kind::{Class, Kind};
 
 #[derive(Debug, Clone)]
 pub(crate) struct Difference {

@@ -11,7 +11,8 @@ use amqp_codec::{Limits, Method, Table, Value, queue, table};
 use super::sequence::{
     Action, Message, Mode, Name, QueueType, REPLY_QUEUE, Sequence, Settlement, method, short,
 };
-use crate::fuzz::{Broker, probe};
+use crate::broker::live::Broker;
+use crate::broker::probe;
 
 pub(crate) type Features = BTreeSet<&'static str>;
 

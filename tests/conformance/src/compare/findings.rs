@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::case::Case;
 use super::difference::{Difference, Group};
 use super::features::Features;
-use super::kind::Kind;
+use crate::difference::kind::Kind;
 
 #[derive(Debug)]
 pub(crate) struct Finding {
@@ -150,8 +150,8 @@ impl Findings {
 #[cfg(test)]
 mod tests {
     use super::super::features::QueueTypes;
-    use super::super::kind::Class;
     use super::*;
+    use crate::difference::kind::Class;
 
     fn of_order(feature: &'static str) -> Difference {
         let features = Features::from([feature]);

@@ -16,8 +16,6 @@ mod exchanges;
 mod harm;
 mod messages;
 mod name_trials;
-#[cfg(test)]
-mod pinned;
 mod pool;
 mod queues;
 #[cfg(test)]

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 
 use super::difference::Difference;
-use super::kind::Kind;
 use super::seen::{Role, Seen};
 use super::sequence::QueueType;
+use crate::difference::kind::Kind;
 
 /// The brokers that have these bugs. Their names go on with a dot and a patch number.
 pub(crate) const SERIES: &str = "RabbitMQ 4.3";

@@ -16,12 +16,12 @@ use super::case::Case;
 use super::client::Endpoint;
 use super::difference::Difference;
 use super::features::Features;
-use super::kind::{Class, Kind};
 use super::known;
 use super::names::Names;
 use super::player::{Move, Player};
 use super::seen::{Role, Seen, Symptom};
 use super::sequence::{Action, Sequence, Step, Trial};
+use crate::difference::kind::{Class, Kind};
 
 /// How many moves a step may take. A broker could cancel the watcher again and again.
 const MOVES_MAX: usize = 10;

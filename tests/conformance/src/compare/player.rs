@@ -14,14 +14,14 @@ use futures_util::future::join_all;
 
 use super::case::Case;
 use super::client::{Client, Endpoint};
-use super::describe;
 use super::names::Names;
 use super::seen::{Counts, Role, Seen};
 use super::sequence::{
     Action, Message, Mode, Name, QueueType, Sequence, Settlement, Step, method, short,
 };
 use super::working::Held;
-use crate::record::Leftover;
+use crate::difference::describe;
+use crate::wire::transport::record::Leftover;
 use races::Work;
 
 /// How far a step is. A move that only avoids a race, or makes the watcher read, changes nothing.
@@ -292,7 +292,9 @@ impl<'a> Player<'a> {
             _ => "",
         };
         let what = match &next.message {
-            Some(message) => describe::publish(message),
+            Some(message) => {
+                describe::publish(&message.publish, &message.properties, &message.body)
+            }
             None => describe::method(&next.method),
         };
         self.names

@@ -17,8 +17,8 @@ use super::case::Case;
 use super::cuts::Cut;
 use super::difference::{Difference, Group};
 use super::findings::{Findings, Tally};
-use super::kind::Kind;
 use super::play::{Brokers, Outcome, Pace, play};
+use crate::difference::kind::Kind;
 
 const FAST: Pace = pace(300, 0);
 const SLOW: Pace = pace(1000, 10);

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::describe::Details;
-use super::kind::Class;
-use crate::forwarding;
+use crate::difference::describe::Details;
+use crate::difference::kind::Class;
+use crate::wire::forwarding;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {

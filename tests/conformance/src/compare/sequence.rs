@@ -3,7 +3,7 @@
 use amqp_codec::basic::Properties;
 use amqp_codec::{Method, ShortStr, basic, queue};
 
-pub(super) use crate::shorthand::{method, short};
+pub(super) use crate::wire::shorthand::{method, short};
 
 pub(super) type Name = ShortStr<'static>;
 

@@ -10,11 +10,11 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
 
 use super::sequence::Message;
-use crate::connection::Connection;
-use crate::failure::Failure;
-use crate::forwarding::Overrides;
-use crate::fuzz::Broker;
-use crate::stream::Stream;
+use crate::broker::live::Broker;
+use crate::wire::connection::Connection;
+use crate::wire::failure::Failure;
+use crate::wire::forwarding::Overrides;
+use crate::wire::stream::Stream;
 
 pub(super) struct Socket {
     framed: Framed<Stream>,

@@ -9,12 +9,12 @@ use amqp_codec::Method;
 use amqp_codec::conversation::{Action, Checked, Failure, Violation, Workload};
 use tokio::time::timeout;
 
-use super::broker::{Broker, Lease, Outage, PATIENCE};
 use super::case::Case;
 use super::sockets::Sockets;
-use crate::forwarding::Overrides;
-use crate::limit;
-use crate::record::Leftover;
+use crate::broker::live::{Broker, Lease, Outage, PATIENCE};
+use crate::wire::forwarding::Overrides;
+use crate::wire::limit;
+use crate::wire::transport::record::Leftover;
 
 /// How long a conversation may take between restarts, with a broker that is never silent.
 const DEADLINE: Duration = Duration::from_secs(120);

@@ -1,10 +1,9 @@
 //! Runs generated conversations against a broker, and reduces those that fail.
 
-mod broker;
 mod case;
+pub(crate) mod command;
 mod conversation;
 mod findings;
-pub(crate) mod probe;
 mod sockets;
 
 use std::cell::{Cell, RefCell};
@@ -13,8 +12,7 @@ use std::time::{Duration, Instant};
 use amqp_codec::conversation::{Failure, Reduction};
 use futures_util::{StreamExt as _, stream};
 
-use broker::PATIENCE;
-pub(crate) use broker::{Broker, Outage};
+use crate::broker::live::{Broker, Outage, PATIENCE};
 pub(crate) use case::Case;
 pub(crate) use conversation::Script;
 use conversation::{Played, play};

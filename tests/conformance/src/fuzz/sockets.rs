@@ -13,9 +13,9 @@ use amqp_wire::frames;
 use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead as _, AsyncWrite as _, AsyncWriteExt as _, ReadBuf, copy, sink};
 
-use crate::alarm::Alarm;
-use crate::forwarding::Overrides;
-use crate::stream::Stream;
+use crate::wire::alarm::Alarm;
+use crate::wire::forwarding::Overrides;
+use crate::wire::stream::Stream;
 
 struct Socket {
     stream: Stream,

@@ -4,7 +4,7 @@ use super::change::{Case, Change, Evidence, Severity};
 use super::difference::{Difference, Effect};
 use super::scenario::Title;
 use super::step::Observation;
-use crate::compare::Class;
+use crate::difference::kind::Class;
 
 /// The differences that have one cause. The first, which is the worst, names it.
 struct Cause<'a> {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use crate::compare::{Class, Kind};
+use crate::difference::kind::{Class, Kind};
 
 // The remedies that tried and read changes share.
 

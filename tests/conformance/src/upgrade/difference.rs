@@ -9,8 +9,8 @@ use super::scenario::Title;
 use super::shape::Setting;
 use super::step::{Observation, Step};
 use super::trial::{Concerned, Trial};
-use crate::compare::describe::Details;
-use crate::compare::{Class, Kind};
+use crate::difference::describe::Details;
+use crate::difference::kind::{Class, Kind};
 
 pub(super) struct Difference<'a> {
     pub(super) kind: Kind,

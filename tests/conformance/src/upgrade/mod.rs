@@ -13,6 +13,7 @@ mod application;
 mod argument;
 mod causes;
 mod change;
+pub(crate) mod command;
 mod copy;
 mod difference;
 mod inventory;

@@ -4,7 +4,7 @@ use amqp_broker::{Export, ExportedPolicy};
 
 use super::names;
 use super::side::Side;
-use crate::fuzz::Broker;
+use crate::broker::live::Broker;
 
 /// Keys with which a policy sends messages elsewhere, unless an argument overrides them.
 const FORWARDING_KEYS: [&str; 2] = ["dead-letter-exchange", "alternate-exchange"];

@@ -2,8 +2,8 @@
 
 use amqp_codec::MethodId;
 
-use crate::compare::describe::Details;
-use crate::event::SILENCE;
+use crate::difference::describe::Details;
+use crate::wire::event::SILENCE;
 
 /// What an application sees at a step, in words that do not depend on names or times.
 #[derive(Debug, Clone, PartialEq, Eq)]

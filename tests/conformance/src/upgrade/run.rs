@@ -16,7 +16,7 @@ use super::reading::undeclared_copies;
 use super::shape::Shapes;
 use super::side::Sides;
 use super::trial::{Plan, Trial};
-use crate::fuzz::Broker;
+use crate::broker::live::Broker;
 
 /// For each attempt, how long an application listens for what should not come.
 const QUIET_MILLIS: [u64; 4] = [200, 400, 1000, 2000];

@@ -4,7 +4,7 @@ use super::argument::Argument;
 use super::rules::QueueType;
 use super::shape::{Flag, Shapes};
 use super::step::{Observation, Step};
-use crate::compare::Class;
+use crate::difference::kind::Class;
 
 /// A cause of changes, and the scenarios that can show it.
 pub(super) struct Topic {

@@ -8,7 +8,7 @@ use super::scenario::{Condition, On, Scenario, Topic};
 use super::scenarios::{DECLARATION, TOPICS};
 use super::shape::{Setting, Shapes};
 use super::step::Step;
-use crate::compare::Class;
+use crate::difference::kind::Class;
 
 #[derive(Clone)]
 pub(super) struct Trial<'a> {

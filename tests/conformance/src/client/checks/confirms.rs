@@ -2,16 +2,15 @@
 
 use amqp_codec::{DecodedFrame, MethodId, basic};
 
-use super::CONFIRMS;
-use crate::check::{Builder, Source, check};
 use crate::client::Stop;
 use crate::client::application::{Offer, Told};
-use crate::client::check::ClientCheck;
+use crate::client::check::{CONFIRMS, ClientCheck};
 use crate::client::frames::method;
 use crate::client::steps::{ACKED, REFUSED, ack, declared, message, nack, on_queue, with};
-use crate::edition;
-use crate::event::SILENCE;
-use crate::harm::Harm;
+use crate::judge::check::{Builder, Source, check};
+use crate::judge::edition;
+use crate::judge::harm::Harm;
+use crate::wire::event::SILENCE;
 
 pub(super) fn checks() -> Vec<ClientCheck> {
     [sequences(), numbers(), invalid()]

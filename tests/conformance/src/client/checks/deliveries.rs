@@ -5,15 +5,15 @@ use amqp_codec::{DecodedFrame, MethodId, ShortStr, basic};
 use serde_json::json;
 
 use super::fields::same;
-use crate::check::Source::{Spec, Text};
-use crate::check::check;
 use crate::client::application::{Offer, Seen, Told};
 use crate::client::check::ClientCheck;
 use crate::client::frames::content;
 use crate::client::server::Settled::{Acked, Discarded, Requeued};
 use crate::client::steps::{Consumer, MOMENT, QUEUE, is_whole, large, on_queue};
-use crate::failure::{Failure, ensure, ensure_eq};
-use crate::harm::Harm;
+use crate::judge::check::Source::{Spec, Text};
+use crate::judge::check::check;
+use crate::judge::harm::Harm;
+use crate::wire::failure::{Failure, ensure, ensure_eq};
 
 pub(super) fn checks() -> Vec<ClientCheck> {
     [arriving(), settling(), consumers()]

@@ -5,21 +5,20 @@ use std::time::Instant;
 use amqp_codec::{MethodId, ReplyCode, ShortStr, channel};
 use serde_json::json;
 
-use super::CONFIRMS;
-use crate::check::Source::{RabbitMq, Spec, Text};
-use crate::check::{Builder, Source, check};
 use crate::client::application::{Call, Offer, Seen, Told};
-use crate::client::check::ClientCheck;
+use crate::client::check::{CONFIRMS, ClientCheck};
 use crate::client::frames::{encode, method};
 use crate::client::server::Mode;
 use crate::client::steps::{
     ACKED, MOMENT, REFUSED, channel_close, connection_close, declared, large, message, on, on_queue,
 };
 use crate::client::{Session, Stop};
-use crate::edition;
-use crate::event::SILENCE;
-use crate::failure::{Failure, ensure};
-use crate::harm::Harm;
+use crate::judge::check::Source::{RabbitMq, Spec, Text};
+use crate::judge::check::{Builder, Source, check};
+use crate::judge::edition;
+use crate::judge::harm::Harm;
+use crate::wire::event::SILENCE;
+use crate::wire::failure::{Failure, ensure};
 
 const EXCEPTIONS: Source = Text("4.8.1 Exceptions");
 const CLOSURE: Source = Text("4.5 Channel Closure");

@@ -4,14 +4,14 @@ use amqp_codec::basic::Properties;
 use amqp_codec::{Array, Decimal, Limits, LongStr, ShortStr, Table, Value as Field, table};
 use serde_json::{Value, json};
 
-use crate::check::Source::{RabbitMq, Spec, Text};
-use crate::check::{Builder, Source, check};
 use crate::client::application::Message;
 use crate::client::check::ClientCheck;
 use crate::client::frames::content;
 use crate::client::steps::{message, with};
 use crate::client::{Session, Stop};
-use crate::failure::{Failure, ensure};
+use crate::judge::check::Source::{RabbitMq, Spec, Text};
+use crate::judge::check::{Builder, Source, check};
+use crate::wire::failure::{Failure, ensure};
 
 const TABLES: Source = Text("4.2.5.5 Field Tables");
 const ERRATA: &str = "AMQP 0-9-1 Errata";

@@ -4,16 +4,16 @@ use amqp_codec::basic::Properties;
 use amqp_codec::{DecodedFrame, Method, MethodId, ShortStr, table};
 use serde_json::{Value, json};
 
-use crate::check::Source::{Spec, Text};
-use crate::check::{Builder, Source, check};
 use crate::client::application::{Offer, Told};
 use crate::client::check::ClientCheck;
 use crate::client::frames::{body, content, encode};
 use crate::client::steps::{Consumer, is_whole, large, message, on_queue, with};
 use crate::client::{Session, Stop};
-use crate::edition;
-use crate::failure::{Failure, ensure};
-use crate::harm::Harm;
+use crate::judge::check::Source::{Spec, Text};
+use crate::judge::check::{Builder, Source, check};
+use crate::judge::edition;
+use crate::judge::harm::Harm;
+use crate::wire::failure::{Failure, ensure};
 
 const FORMAT: Source = Text("4.2.3 General Frame Format");
 const CONTENT: Source = Text("4.2.6 Content Framing");

@@ -19,9 +19,7 @@ mod returns;
 mod transactions;
 
 use super::check::ClientCheck;
-use crate::check::Check;
-
-const CONFIRMS: &str = "Consumer Acknowledgements and Publisher Confirms";
+use crate::judge::check::Check;
 
 pub(crate) fn all() -> Vec<ClientCheck> {
     [

@@ -5,8 +5,6 @@ use std::time::Instant;
 
 use amqp_codec::{DecodedFrame, MethodId, ReplyCode, channel};
 
-use crate::check::Source::Spec;
-use crate::check::check;
 use crate::client::application::{Answer, Call, Offer, Seen, Told};
 use crate::client::check::ClientCheck;
 use crate::client::frames::method;
@@ -15,10 +13,12 @@ use crate::client::steps::{
     Consumer, HEAD_START, MOMENT, QUEUE, channel_close, declared, large, message, on, on_queue,
 };
 use crate::client::{Session, Stop};
-use crate::edition;
-use crate::event::SILENCE;
-use crate::failure::{ensure, ensure_eq};
-use crate::harm::Harm;
+use crate::judge::check::Source::Spec;
+use crate::judge::check::check;
+use crate::judge::edition;
+use crate::judge::harm::Harm;
+use crate::wire::event::SILENCE;
+use crate::wire::failure::{ensure, ensure_eq};
 
 const CHANNEL: &str = "rabbit_channel.erl";
 

@@ -3,17 +3,16 @@
 use amqp_codec::{MethodId, table};
 use serde_json::json;
 
-use super::CONFIRMS;
-use crate::check::Source::{RabbitMq, Spec};
-use crate::check::{Builder, check};
 use crate::client::application::{Call, Offer, Seen, Told};
-use crate::client::check::ClientCheck;
+use crate::client::check::{CONFIRMS, ClientCheck};
 use crate::client::steps::{
     ACKED, HEAD_START, MOMENT, Publish, REFUSED, ack, large, message, nack, with,
 };
 use crate::client::{Session, Stop};
-use crate::edition;
-use crate::harm::Harm;
+use crate::judge::check::Source::{RabbitMq, Spec};
+use crate::judge::check::{Builder, check};
+use crate::judge::edition;
+use crate::judge::harm::Harm;
 
 const RETURNED: &[Told] = &[Told::Returned];
 

@@ -3,17 +3,17 @@
 use amqp_codec::{MethodId, ReplyCode, channel, tx};
 use serde_json::Value;
 
-use crate::check::Source::Spec;
-use crate::check::check;
 use crate::client::application::{Call, Told};
 use crate::client::check::ClientCheck;
 use crate::client::frames::method;
 use crate::client::server::{Mode, Settled};
 use crate::client::steps::{Publish, QUEUE, large, message, on, with};
 use crate::client::{Session, Stop};
-use crate::edition;
-use crate::failure::ensure;
-use crate::harm::Harm;
+use crate::judge::check::Source::Spec;
+use crate::judge::check::check;
+use crate::judge::edition;
+use crate::judge::harm::Harm;
+use crate::wire::failure::ensure;
 
 /// A publish, and a commit that the server has not answered.
 async fn committing(s: &mut Session<'_>, fields: Value) -> Result<(Publish, Call), Stop> {

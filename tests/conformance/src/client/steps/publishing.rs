@@ -8,8 +8,8 @@ use crate::client::application::{Call, Offer, Seen, Told};
 use crate::client::frames::{content, method};
 use crate::client::server::{Heard, Mode};
 use crate::client::{Session, Stop};
-use crate::event::SILENCE;
-use crate::failure::{Failure, ensure, ensure_eq};
+use crate::wire::event::SILENCE;
+use crate::wire::failure::{Failure, ensure, ensure_eq};
 
 /// A publish that the server has received.
 pub(in crate::client) struct Publish {

@@ -7,7 +7,7 @@ use super::super::sequence::{Message, Name, Trial, method, short};
 use super::dice::Chance::{Mostly, Never, Usually};
 use super::dice::set;
 use super::{Generator, HOUR, pool};
-use crate::shorthand;
+use crate::wire::shorthand;
 
 /// Which values an argument gets in turn. It gets the others of the pool by chance.
 #[derive(Clone, Copy)]

@@ -8,7 +8,7 @@ use super::dice::Chance::{self, Always, Mostly, Never, Often, Rarely, Seldom, So
 use super::dice::{Dice, set};
 use super::queues::ROOMY;
 use super::{Generator, HOUR, Theme, pool};
-use crate::shorthand;
+use crate::wire::shorthand;
 
 /// A body of this length takes more than one frame.
 const LARGE_BODY: usize = 140_000;

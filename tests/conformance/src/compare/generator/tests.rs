@@ -1,5 +1,7 @@
 //! What the sequences of a run reach.
 
+mod pinned;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use amqp_codec::Method;

@@ -9,7 +9,7 @@ use super::super::names::Names;
 use super::super::sequence::{Action, Message, Mode, Queue, Sequence, Step, method, short};
 use super::{Move, Player};
 use crate::Target;
-use crate::fuzz::Broker;
+use crate::broker::live::Broker;
 
 /// `q` and `r` are classic queues. `s` is a quorum queue with a single active consumer.
 const QUEUES: [&str; 3] = ["q", "r", "s"];

@@ -6,13 +6,13 @@ use amqp_codec::{Frame, Method, MethodId, basic, connection::TuneOk};
 use tokio::time::timeout;
 
 use super::{Application, CHANNEL, MESSAGES_MAX, Seen};
-use crate::connection::Connection;
-use crate::connection::Login;
-use crate::event::Event;
-use crate::failure::{Failure, NO_CONNECTION};
-use crate::fuzz::Broker;
-use crate::shorthand::method;
+use crate::broker::live::Broker;
 use crate::upgrade::rules::QueueType;
+use crate::wire::connection::Connection;
+use crate::wire::connection::Login;
+use crate::wire::event::Event;
+use crate::wire::failure::{Failure, NO_CONNECTION};
+use crate::wire::shorthand::method;
 
 /// What an application sees of a method that the broker does not refuse.
 pub(super) const ACCEPTED: &str = "accepted";

@@ -8,14 +8,14 @@ use tokio::time::{Instant, sleep};
 
 use super::channel::Mode;
 use super::{A_MESSAGE, Application, FIRST_CONSUMER, MESSAGES_MAX, Name, REPLY_TO, Seen, list};
-use crate::compare::Class;
-use crate::compare::describe::{self, Details};
-use crate::event::SILENCE;
-use crate::failure::Failure;
-use crate::shorthand::{method, short};
+use crate::difference::describe::{self, Details};
+use crate::difference::kind::Class;
 use crate::upgrade::argument::Argument;
 use crate::upgrade::rules::QueueType;
 use crate::upgrade::step::{Consumer, FAILURES_MAX, SHORT_TTL, Way};
+use crate::wire::event::SILENCE;
+use crate::wire::failure::Failure;
+use crate::wire::shorthand::{method, short};
 
 const RETRIES: u32 = 3;
 /// A node can be told to put these on each message.

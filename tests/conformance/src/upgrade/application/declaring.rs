@@ -4,13 +4,13 @@ use amqp_codec::{Method, Table, queue, table};
 
 use super::channel::ACCEPTED;
 use super::{Application, CHANNEL, Name, Seen};
-use crate::failure::Failure;
-use crate::record::Leftover;
-use crate::shorthand::{method, short};
 use crate::upgrade::argument::{Argument, Value};
 use crate::upgrade::rules::QueueType;
 use crate::upgrade::shape::{Flag, Setting, TYPE};
 use crate::upgrade::step::SHORT_TTL;
+use crate::wire::failure::Failure;
+use crate::wire::shorthand::{method, short};
+use crate::wire::transport::record::Leftover;
 
 impl Application {
     pub(super) async fn declare(&mut self, settings: &[Setting]) -> Seen {

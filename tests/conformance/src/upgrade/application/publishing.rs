@@ -5,10 +5,10 @@ use amqp_codec::{Array, Method, MethodId, Table, Value, content, table};
 
 use super::channel::{ACCEPTED, Mode};
 use super::{Application, CHANNEL, Message, REPLY_TO, Seen, list};
-use crate::compare::describe;
-use crate::failure::Failure;
-use crate::shorthand::short;
+use crate::difference::describe;
 use crate::upgrade::step::Form;
+use crate::wire::failure::Failure;
+use crate::wire::shorthand::short;
 
 const PERSISTENT: u8 = 2;
 

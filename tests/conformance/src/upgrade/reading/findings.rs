@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::compare::{Class, Kind};
+use crate::difference::kind::{Class, Kind};
 use crate::upgrade::change::{Case, Change, Evidence, LIFT_LIMIT, SPLIT_BINDING};
 use crate::upgrade::rules::{Construct, RegexLibrary};
 

@@ -1,6 +1,6 @@
 //! What a broker answers, and when a queue ends.
 
-use crate::compare::Class;
+use crate::difference::kind::Class;
 use crate::upgrade::argument::{Argument, HOUR, Value};
 use crate::upgrade::scenario::Condition::{AutoDelete, NoAutoDelete, NoStream};
 use crate::upgrade::scenario::On::{Copies, PlainQueue};

@@ -1,6 +1,6 @@
 //! Ordinary messages from a queue to its consumer.
 
-use crate::compare::Class;
+use crate::difference::kind::Class;
 use crate::upgrade::argument::Argument::SingleActiveConsumer;
 use crate::upgrade::argument::Value::{Integer, Text};
 use crate::upgrade::scenario::Condition::{NoAutoDelete, NoStream, Stream, Without};

@@ -1,6 +1,6 @@
 //! Messages that a queue drops or dead-letters.
 
-use crate::compare::Class;
+use crate::difference::kind::Class;
 use crate::upgrade::argument::Argument::{
     DeadLetterExchange, MaxLength, MaxLengthBytes, MessageTtl, Overflow, SingleActiveConsumer,
 };

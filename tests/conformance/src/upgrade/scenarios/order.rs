@@ -1,6 +1,6 @@
 //! The order of messages, and which consumer gets them.
 
-use crate::compare::Class;
+use crate::difference::kind::Class;
 use crate::upgrade::argument::Argument::{DeadLetterExchange, MaxLengthBytes};
 use crate::upgrade::scenario::Condition::{Classic, NoAutoDelete, NoStream, With};
 use crate::upgrade::scenario::On::Copies;

@@ -1,6 +1,6 @@
 //! Whether a message reaches its queue: exchanges and sizes.
 
-use crate::compare::Class;
+use crate::difference::kind::Class;
 use crate::upgrade::scenario::On::{PlainQueue, PlainQueueForBindings};
 use crate::upgrade::scenario::{Scenario, Title, Topic};
 use crate::upgrade::step::Form::*;
