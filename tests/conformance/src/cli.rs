@@ -91,11 +91,7 @@ enum Command {
         output: Option<PathBuf>,
     },
     /// Describes all checks, as markdown.
-    Document {
-        /// The document; printed where none is named.
-        #[arg(short, long, value_name = "FILE", value_parser = file())]
-        output: Option<PathBuf>,
-    },
+    Document(document::DocumentArguments),
 }
 
 /// Does what the arguments say, writes to `out` what people want to know, and to standard error why it cannot. `control`
@@ -153,6 +149,6 @@ async fn execute(
         Some(Command::Profile { result, output }) => {
             results::profile(&result, output.as_deref(), out)
         }
-        Some(Command::Document { output }) => document::run(&all(), output.as_deref(), out),
+        Some(Command::Document(arguments)) => document::run(&arguments, &all(), out),
     }
 }

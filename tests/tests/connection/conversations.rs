@@ -17,8 +17,8 @@ use crate::support::soon;
 
 type Close = Option<(Scope, ReplyCode)>;
 
-/// Where RabbitMQ 4.3 answers otherwise, and the check in docs/conformance.md that lists its answer. `None` is the end
-/// of the stream.
+/// Where RabbitMQ 4.3 answers otherwise, and the conformance check that lists its answer. `None` is
+/// the end of the stream.
 const DIFFERENCES: [(Violation, Close, &str); 5] = [
     (
         Violation::HeartbeatOnChannel,
@@ -71,17 +71,21 @@ async fn violations_in_memory() {
 
 #[test]
 fn the_differences_are_documented() {
-    let document = include_str!("../../../docs/conformance.md");
+    let profile = include_str!("../../conformance/profiles/rabbitmq-4.3.toml");
+    let checks = include_str!("../../../docs/conformance.md");
+    let line_after = |text: &'static str, start: String| text.split_once(&start)?.1.lines().next();
     for (_, close, check) in DIFFERENCES {
-        let (_, rest) = document.split_once(&format!("### {check}\n\n")).unwrap();
-        let lines = rest.lines().take_while(|line| !line.is_empty());
-        let answers =
-            lines.filter(|it| it.starts_with("- Expects") || it.starts_with("- rabbitmq-4.3"));
         let answer = match close {
             Some((scope, code)) => format!("{scope:?}.close {}", code.0).to_lowercase(),
             None => "end of stream".to_owned(),
         };
-        assert!(answers.last().unwrap().contains(&answer), "{check}");
+        if let Some(instead) = line_after(profile, format!("check = \"{check}\"\n")) {
+            assert!(instead.contains(&answer), "{check}");
+        } else {
+            // Without a deviation, the rule itself allows the code.
+            let rule = line_after(checks, format!("- `{check}` ")).unwrap();
+            assert!(rule.contains(&close.unwrap().1.0.to_string()), "{check}");
+        }
     }
 }
 

@@ -85,8 +85,8 @@ impl<'a> Named<'a> {
         if self.suite == "conformance" {
             // The tests of the conformance suite keep this page equal to its checks.
             let checks = fs::read_to_string(root().join("docs/conformance.md")).unwrap();
-            let heading = format!("### {}", self.function);
-            let exists = checks.lines().any(|line| line == heading);
+            let item = format!("- `{}` ", self.function);
+            let exists = checks.lines().any(|line| line.starts_with(&item));
             return (!exists).then(|| format!("no conformance check {}", self.function));
         }
         let file = self.file();

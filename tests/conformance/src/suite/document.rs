@@ -1,24 +1,64 @@
 //! The command `document`, and the parts of the manual that are made from the checks.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::Write;
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
+use clap::Args;
 use serde::Deserialize;
 
 use crate::judge::check::{Check, Source};
 use crate::judge::profile::{Profile, ProfileError, SHIPPED};
 use crate::output::complaint::{Complaint, write_or_print};
+use crate::output::files::file;
 use crate::suite::catalog;
 
+#[derive(Debug, Args)]
+pub(crate) struct DocumentArguments {
+    /// The document; printed where none is named.
+    #[arg(short, long, value_name = "FILE", value_parser = file())]
+    output: Option<PathBuf>,
+    /// Has only a line for each check, with its level and its rule.
+    #[arg(long)]
+    brief: bool,
+}
+
 pub(crate) fn run(
+    arguments: &DocumentArguments,
     checks: &[Check],
-    output: Option<&Path>,
     out: &mut impl Write,
 ) -> Result<ExitCode, Complaint> {
-    let document = document(checks).map_err(Complaint::usage)?;
-    write_or_print(&document, output, out)
+    let text = match arguments.brief {
+        true => brief(checks),
+        false => document(checks).map_err(Complaint::usage)?,
+    };
+    write_or_print(&text, arguments.output.as_deref(), out)
+}
+
+/// `docs/conformance.md`.
+fn brief(checks: &[Check]) -> String {
+    let rules = must_rules(checks, |name| format!("`{name}`"));
+    let mut out = format!("{BRIEF_TITLE}{INTRODUCTION}{rules}");
+    for (group, checks) in by_group(checks) {
+        let _ = writeln!(out, "\n## {group}\n");
+        for Check {
+            name, level, rule, ..
+        } in checks
+        {
+            let _ = writeln!(out, "- `{name}` ({level}): {rule}");
+        }
+    }
+    out
+}
+
+fn by_group(checks: &[Check]) -> BTreeMap<&str, Vec<&Check>> {
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for check in checks {
+        groups.entry(check.group()).or_default().push(check);
+    }
+    groups
 }
 
 /// The built-in profiles, by name.
@@ -32,18 +72,16 @@ fn profiles(checks: &[Check]) -> Result<Vec<(&'static str, Profile)>, ProfileErr
         .collect()
 }
 
-/// All checks with their rules and known deviations, as markdown: `docs/conformance.md`.
+/// All checks with their rules and known deviations, as markdown.
 ///
 /// # Errors
 /// A built-in profile is none of these checks.
 pub fn document(checks: &[Check]) -> Result<String, ProfileError> {
     let profiles = profiles(checks)?;
-    let mut out = String::from(HEAD);
-    out.push_str(&must_rules(checks));
+    let link = |name: &str| format!("[{name}](#{})", name.replace(['.', '/'], ""));
+    let mut out = format!("{TITLE}{INTRODUCTION}{}", must_rules(checks, link));
     let mut group = "";
-    let mut checks: Vec<&Check> = checks.iter().collect();
-    checks.sort_by_key(|check| check.group());
-    for check in checks {
+    for check in by_group(checks).into_values().flatten() {
         if check.group() != group {
             group = check.group();
             let _ = writeln!(out, "\n## {group}");
@@ -121,16 +159,15 @@ impl MustRule {
 }
 
 /// The section that lists each MUST rule with its checks.
-fn must_rules(checks: &[Check]) -> String {
+fn must_rules(checks: &[Check], mention: impl Fn(&str) -> String) -> String {
     let rules: Vec<MustRule> = MustRule::all();
     let (mut rows, mut checked): (String, usize) = (String::new(), 0);
     for rule in &rules {
-        let link = |name: &&str| format!("[{name}](#{})", name.replace(['.', '/'], ""));
-        let links: Vec<String> = rule.checks(checks).iter().map(link).collect();
-        checked += usize::from(!links.is_empty());
-        let cell: String = match links.is_empty() {
+        let names: Vec<String> = rule.checks(checks).into_iter().map(&mention).collect();
+        checked += usize::from(!names.is_empty());
+        let cell: String = match names.is_empty() {
             true => format!("None. {}", rule.unchecked.as_deref().unwrap_or_default()),
-            false => links.join(", "),
+            false => names.join(", "),
         };
         let _ = writeln!(rows, "| `{}` | {} | {cell} |", rule.name, rule.says);
     }
@@ -144,12 +181,23 @@ fn must_rules(checks: &[Check]) -> String {
     )
 }
 
-const HEAD: &str = "\
-<!-- Made by `cargo run -p amqp-conformance -- document -o docs/conformance.md`; a change by hand is lost. -->
+const BRIEF_TITLE: &str = "\
+<!-- Made by `cargo run -p amqp-conformance -- document --brief -o docs/conformance.md`; a change by hand is lost. -->
+# The conformance checks
+
+These are the checks that `amqp-conformance` runs against a broker, by group, each with its level and its rule.
+`amqp-conformance document` prints the rest: the source of the rule, what is sent, what is expected, the edition that added the
+check, what is at stake, and what RabbitMQ is known to do instead.
+";
+
+const TITLE: &str = "\
 # The conformance checks
 
 These are the checks that `amqp-conformance` runs against a broker, by group. Each has its rule with level and source, what is
 sent, what is expected, the edition that added it, what is at stake, and what RabbitMQ is known to do instead.
+";
+
+const INTRODUCTION: &str = "\
 No check tests what a broker keeps through a restart, a crash or a power cut, or whether a commit is atomic.
 
 `cargo run -p amqp-conformance -- --url URL` runs them against your broker, except for those that need `--hurt`.

@@ -4,17 +4,19 @@ use std::path::Path;
 
 use amqp_conformance::{Level, Source, checks, report};
 
+use crate::program::program;
+
 fn file(name: &str) -> String {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     std::fs::read_to_string(root.join(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
 }
 
-#[test]
-fn docs_conformance() {
-    let document = report::document(&checks::all()).expect("the built-in profiles are right");
+#[tokio::test]
+async fn docs_conformance() {
+    let (_, brief) = program(&["document", "--brief"]).await;
     assert!(
-        file("docs/conformance.md") == document,
-        "run `cargo run -p amqp-conformance -- document -o docs/conformance.md`"
+        file("docs/conformance.md") == brief,
+        "run `cargo run -p amqp-conformance -- document --brief -o docs/conformance.md`"
     );
 }
 
