@@ -22,7 +22,7 @@ pub(crate) fn line(text: &str) -> String {
     out
 }
 
-/// As [`line`], but the ends of lines stay.
+/// As [`line()`], but the ends of lines stay.
 pub(crate) fn lines(text: &str) -> String {
     text.split('\n').map(line).collect::<Vec<_>>().join("\n")
 }

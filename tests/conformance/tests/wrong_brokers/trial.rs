@@ -96,7 +96,7 @@ async fn passes_unharmed(check: &'static str, node: &Node) -> Result<f64, String
     let find_out = async || {
         let mut complaint = String::new();
         for factor in TIMEOUT_FACTORS {
-            let right = run(check, node, nothing(), factor).await.result;
+            let right = run(check, node, nothing(), factor).await;
             if !right.verdict.fails(true) {
                 return Ok(factor);
             }
@@ -116,9 +116,7 @@ pub(crate) fn passes(mended: &MendedBroker) -> Result<(), Failed> {
         let node = &Node::of(check).await;
         let mut complaint = String::new();
         for factor in TIMEOUT_FACTORS {
-            let result = run(check, node, Arc::clone(&mended.fault), factor)
-                .await
-                .result;
+            let result = run(check, node, Arc::clone(&mended.fault), factor).await;
             if result.verdict == Verdict::Passed {
                 return Ok(());
             }

@@ -56,7 +56,7 @@ pub struct CheckResult {
     /// What was sent and received.
     pub transcript: String,
     /// What has happened to a message, if a check that guards messages has found that. In JSON,
-    /// the [`Report`] has it, in the map `damage`.
+    /// the [`Report`](super::Report) has it, in the map `damage`.
     #[serde(skip)]
     pub damage: Option<Damage>,
     #[serde(skip)]
