@@ -121,9 +121,10 @@ impl Link {
             })
     }
 
-    /// Whether all requests are sent, so that a publish overtakes none.
+    /// Whether all requests are answered, so that a publish overtakes none.
     pub(super) fn is_set_up(&self) -> bool {
-        (self.requests.last()).is_some_and(|request| request.state != State::Unsent)
+        let last = self.requests.last();
+        last.is_some_and(|request| matches!(request.state, State::Answered(_)))
     }
 
     pub(super) fn is_closing(&self) -> bool {
