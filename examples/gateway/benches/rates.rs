@@ -8,7 +8,7 @@ mod process;
 
 use std::time::{Duration, Instant};
 
-use amqp_client::{Connection, Consume, Message, Outcome, QueueDeclare};
+use amqp_client::{Connection, Consume, Message, Outcome, QueueDeclare, QueueDelete};
 use amqp_codec::{basic, short};
 use amqp_tests::{Broker, RawClient, Version};
 use bytes::Bytes;
@@ -82,7 +82,10 @@ async fn run(
 
     channel.close().await.unwrap();
     let channel = connection.open_channel().await.unwrap();
-    let left = channel.queue_delete("rates").await.unwrap() as usize;
+    let left = channel
+        .queue_delete(QueueDelete::new("rates"))
+        .await
+        .unwrap() as usize;
     assert_eq!(left, usize::from(workload == Workload::Publish) * count);
     connection.close().await.unwrap();
     seconds
@@ -114,7 +117,10 @@ async fn stalled_mib(broker: &str, consume: basic::Consume<'static>, count: usiz
     client.send(1, consume).await;
     tokio::time::sleep(Duration::from_secs(3)).await;
     let peak = gateway.peak_mib();
-    channel.queue_delete("rates").await.unwrap();
+    channel
+        .queue_delete(QueueDelete::new("rates"))
+        .await
+        .unwrap();
     peak
 }
 
