@@ -8,7 +8,7 @@ use amqp_tests::{Broker, Version};
 
 use crate::{Gateway, SHARED_NAMES};
 
-/// Some of the checks that it names can crash RabbitMQ's connection, which all checks share here.
+/// RabbitMQ passes some of the checks that it names only by luck.
 const DEVIATIONS: &str = include_str!("../../../../tests/conformance/profiles/rabbitmq-4.3.toml");
 
 #[tokio::test]
@@ -20,15 +20,20 @@ async fn passes_each_must_check_that_rabbitmq_passes() {
     musts.retain(|check| !DEVIATIONS.contains(&format!("check = \"{}\"", check.name)));
     let musts: Vec<_> = musts.into_iter().map(Rc::new).collect();
 
-    let run = async |uri: &str| {
+    let run = async |uri: &str, jobs| {
         let target = Target::parse(uri).unwrap();
-        runner::run(musts.clone(), &target, None, &Options::default(), |_| {}).await
+        let options = Options {
+            jobs,
+            ..Options::default()
+        };
+        runner::run(musts.clone(), &target, None, &options, |_| {}).await
     };
-    let mut passed = run(&vhost.uri).await.results;
+    let mut passed = run(&vhost.uri, 16).await.results;
     passed.retain(|result| result.verdict == Verdict::Passed);
     assert!(passed.len() > 300, "{}", passed.len());
 
-    let results = run(&gateway.uri()).await.results;
+    // Some checks make RabbitMQ close the connection, which would disturb those beside them.
+    let results = run(&gateway.uri(), 1).await.results;
     for direct in passed {
         let result = results.iter().find(|result| result.check == direct.check);
         let result = result.unwrap();
