@@ -110,10 +110,6 @@ pub const SHIPPED: &[(&str, &str)] = &built_in![
     "rabbitmq-4.3"
 ];
 
-/// Three of the [profiles that come with the program](SHIPPED).
-#[deprecated(note = "use `SHIPPED`, which has all profiles")]
-pub const BUILT_IN: [(&str, &str); 3] = built_in!["rabbitmq-3.10", "rabbitmq-4.0", "rabbitmq-4.3"];
-
 impl Profile {
     /// A profile with these deviations. It names no edition: see [`with_newer_checks`](Self::with_newer_checks).
     pub fn new(broker: String, deviation: Vec<Deviation>) -> Self {
