@@ -14,6 +14,8 @@ pub struct ConfirmOptions {
     pub(crate) has_own_timeout: bool,
     pub(crate) wait: Duration,
     pub(crate) adds_return_number: bool,
+    /// Without return numbers: whether mandatory messages that differ may be in flight together.
+    pub(crate) compares_contents: bool,
     pub(crate) return_wait: Option<Duration>,
 }
 
@@ -29,6 +31,7 @@ impl Default for ConfirmOptions {
             has_own_timeout: false,
             wait: DEFAULT_WAIT,
             adds_return_number: true,
+            compares_contents: true,
             return_wait: None,
         }
     }

@@ -47,8 +47,9 @@ impl<P: PublishData> ChannelView<'_, P> {
                 }
             };
         }
-        if let Method::ChannelClose(_) = method {
-            self.close_when_settled(Some(request));
+        if let Method::ChannelClose(close) = method {
+            let (code, text) = (close.reply_code, close.reply_text.into_owned());
+            (self.channel).close(Some(request), false, code, text, self.shared);
             return Ok(());
         }
         if matches!(method, Method::ConfirmSelect(_)) && self.confirm_status().is_none() {

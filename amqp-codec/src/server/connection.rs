@@ -277,6 +277,16 @@ impl<D> Connection<D> {
         self.wake_starved();
     }
 
+    /// How many bytes the transport has yet to take. `batch` is the one that it is writing.
+    pub fn unwritten(&self, batch: &Batch) -> usize {
+        self.outgoing.waiting().saturating_add(batch.remaining())
+    }
+
+    /// Whether the handshake is done, and the server has neither sent nor answered connection.close.
+    pub fn is_open(&self) -> bool {
+        matches!(self.phase, Phase::Running | Phase::CloseDecision)
+    }
+
     /// Whether to read from the transport. False while the client is blocked, does not read replies, or sends frames
     /// that must wait for an answer of the broker.
     pub fn wants_input(&self) -> bool {

@@ -46,7 +46,6 @@ impl Client {
         args: &Args,
         temporary: &Temporary,
     ) {
-        self.connection.take_output(&mut self.output, now);
         let input = self.connection.wants_input().then(|| self.input.buffer());
         if !socket::transfer(cx, &mut self.stream, &mut self.output, input) {
             self.connection.disconnected();
@@ -84,7 +83,7 @@ impl Client {
                 consume.queue = self.names.add(&consume.queue)?;
                 temporary.check(connection.id(), &consume.queue)?;
             }
-            Event::Publish(publish) => self.names.rename(&mut publish.message, Names::add)?,
+            Event::Publish(publish) => self.names.add_to_message(&mut publish.message)?,
             _ => {}
         }
         Ok(())

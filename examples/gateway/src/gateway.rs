@@ -9,7 +9,11 @@ use amqp_codec::{Method, ReplyCode, connection::CloseOk};
 use tokio::{net::TcpListener, time};
 
 use crate::socket::{Broker, Upstream};
-use crate::{Args, client::Client, names::Names, temporary::Temporary};
+use crate::{
+    Args,
+    client::Client,
+    temporary::{Temporary, is_deleting},
+};
 
 const ALL: ChannelId = ChannelId::CONNECTION;
 
@@ -44,6 +48,12 @@ impl Gateway {
         // The first client may take all the room that the broker has.
         fastrand::shuffle(&mut self.clients);
         self.clients.retain_mut(|client| {
+            let id = client.connection.id();
+            self.temporary.delete_unused(&mut broker.connection, id);
+            // A client that had its cancel-ok could declare the queue again before the deletion.
+            if !(client.connection.is_open() && is_deleting(&broker.connection, id)) {
+                client.connection.take_output(&mut client.output, now);
+            }
             client.poll(cx, now, &self.args, &self.temporary);
             let is_needed = forward(client, &mut broker.connection, &mut self.temporary);
             if client.connection.take_wake() {
@@ -74,16 +84,12 @@ impl Gateway {
             {
                 client.connection.fail(channel, code, text);
             }
-            if let Method::QueueDeclareOk(ok) = reply
-                && let Ok(name) = client.names.strip(&ok.queue)
-            {
-                ok.queue = name;
+            if let Method::QueueDeclareOk(ok) = reply {
+                ok.queue = client.names.strip(&ok.queue);
             }
         }
-        broker.forward_back(&mut client.connection, event, |mut message| {
-            let _ = client.names.rename(&mut message, Names::strip);
-            message
-        });
+        let strip = |message| client.names.strip_from_message(message);
+        broker.forward_back(&mut client.connection, event, strip);
     }
 
     fn report(&mut self, event: &Event<Option<PublishId>>) {
@@ -104,7 +110,6 @@ fn forward(client: &mut Client, broker: &mut Upstream, temporary: &mut Temporary
     let connection = &mut client.connection;
     let has_ended = connection.has_ended() && client.output.is_empty();
     let is_idle = |broker: &Upstream| broker.forwarded_requests(id).next().is_none();
-    temporary.delete_unused(broker, id);
     if (has_ended || connection.awaited(ALL).is_some())
         && client.events.is_empty()
         && is_idle(broker)

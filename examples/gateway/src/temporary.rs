@@ -82,14 +82,16 @@ impl Temporary {
 
     /// Deletes the auto-delete queues that the client no longer consumes, if nobody else does.
     pub(crate) fn delete_unused(&mut self, broker: &mut Upstream, client: u64) {
-        self.consumed.retain(|(consumer, queue)| {
+        let has_ended = |(consumer, queue): &(u64, Name)| {
             let reads = |it: &Method| matches!(it, Method::BasicConsume(it) if it.queue == *queue);
-            let goes_on = *consumer != client || broker.forwarded_requests(client).any(reads);
-            if !goes_on && self.auto_delete.contains(queue) {
-                broker.call_for(client, delete(queue, true));
+            *consumer == client && !broker.forwarded_requests(client).any(reads)
+        };
+        for (_, queue) in Vec::from_iter(self.consumed.extract_if(has_ended)) {
+            // After a reconnect, the broker may not have the other clients' consumers yet.
+            if self.auto_delete.contains(&queue) && self.consumed.iter().all(|it| it.1 != queue) {
+                broker.call_for(client, delete(&queue, true));
             }
-            goes_on
-        });
+        }
     }
 
     pub(crate) fn delete_exclusive(&mut self, broker: &mut Upstream, client: u64) {
@@ -98,6 +100,11 @@ impl Temporary {
             broker.call_for(client, delete(queue, false));
         }
     }
+}
+
+pub(crate) fn is_deleting(broker: &Upstream, client: u64) -> bool {
+    let mut requests = broker.forwarded_requests(client);
+    requests.any(|it| matches!(it, Method::QueueDelete(it) if it.if_unused))
 }
 
 fn delete(queue: &Name, if_unused: bool) -> Method<'static> {

@@ -625,9 +625,7 @@ async fn a_dropped_call_stops_only_the_messages_behind_it() {
 async fn a_message_that_waits_for_room_is_not_sent_after_a_nack() {
     let (broker, client) = stage().await;
     broker.on_publish("work").nack().nth(2);
-    // With both options, all messages look alike.
     let publisher = client.publisher().ordered().without_return_numbers();
-    let publisher = publisher.wait_for_returns(Duration::from_millis(1));
     let outcomes = publish(Way::Calls, &publisher, work(4)).await;
     assert!(outcomes.iter().all(Result::is_ok));
     assert_eq!(stored(&broker), [0, 1, 2, 3]);

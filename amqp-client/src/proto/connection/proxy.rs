@@ -10,12 +10,14 @@ use std::collections::HashMap;
 use amqp_codec::server::{self, PublishId};
 use amqp_codec::{Method, channel};
 
+use self::culprits::Culprits;
 use self::link::{Link, Purpose};
 use super::Connection;
 use crate::error::Closed;
 use crate::proto::event::Event;
 use crate::proto::ids::{ChannelId, RequestId};
 
+mod culprits;
 mod from_broker;
 mod link;
 mod to_broker;
@@ -34,6 +36,7 @@ pub(super) struct Links {
     on_trial: Option<RequestId>,
     /// The request for which the broker has closed this connection, once that has been looked for.
     culprit: Option<Option<RequestId>>,
+    culprits: Culprits,
 }
 
 impl Links {
@@ -108,7 +111,7 @@ impl Connection<Option<PublishId>> {
     pub fn call_for(&mut self, client: u64, method: Method<'static>) {
         let mut link = Link::new(server::ChannelId::CONNECTION, Purpose::OwnCall);
         link.ask(method, None);
-        link.ask(channel::Close::default().into(), None);
+        link.close();
         self.links.by_client.entry(client).or_default().push(link);
     }
 
@@ -120,12 +123,15 @@ impl Connection<Option<PublishId>> {
     /// closed the connection of each client that cannot go on:
     ///
     /// - with the broker's error, if a request of the client has caused it. If the error fits several
-    ///   requests, those are repeated one at a time, which may cost another connection;
-    /// - with 320, if the client has a channel that has transactions, reads a stream, or has
-    ///   published without confirms since its last reply. Nothing else could tell it what was lost.
+    ///   requests, those are repeated one at a time, which may cost another connection. For five
+    ///   minutes, the same request for a queue or exchange then gets that error without reaching the broker,
+    ///   unless a client deletes its queue;
+    /// - with 320, if the client has a channel that has transactions, reads a stream or direct replies,
+    ///   or has published without confirms since its last reply. Nothing else could tell it what was lost.
     pub fn take_over(&mut self, ended: Self) {
         let closed = ended.closed().cloned();
         self.links.by_client = ended.links.by_client;
+        self.links.culprits = ended.links.culprits;
         for link in self.links.by_client.values_mut().flatten() {
             link.start_anew(closed.as_deref());
         }

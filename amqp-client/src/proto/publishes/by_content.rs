@@ -30,7 +30,8 @@ pub(super) struct ByContent {
 impl ByContent {
     pub(super) fn new(options: &ConfirmOptions, broker: Behaviour) -> Self {
         ByContent {
-            is_comparable: broker.returns_before_ack
+            is_comparable: options.compares_contents
+                && broker.returns_before_ack
                 && broker.returns_properties
                 && options.return_wait.is_none(),
             last: HashMap::new(),

@@ -22,6 +22,7 @@ fn each_option_is_kept() {
         has_own_timeout: true,
         wait: seconds(8),
         adds_return_number: false,
+        compares_contents: true,
         return_wait: Some(seconds(9)),
     };
     assert_eq!(options, expected);

@@ -22,6 +22,9 @@ impl<D> Connection<D> {
     }
 
     /// Rejects a publish with basic.nack: the broker has not taken the message. Otherwise like [`confirm`](Self::confirm).
+    ///
+    /// A channel without confirms, where the publish has the [number](PublishId::number) 0, learns
+    /// nothing of this, and its commit succeeds. Call [`fail_publish`](Self::fail_publish) there.
     pub fn reject(&mut self, publish: PublishId) {
         self.settle_publish(publish, false);
     }

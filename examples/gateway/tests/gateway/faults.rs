@@ -1,7 +1,7 @@
 //! Clients that do not read, and brokers that do not.
 
-use amqp_codec::{Table, basic, channel, short};
-use amqp_tests::proxy::Proxy;
+use amqp_codec::{ReplyCode, Table, basic, channel, connection, short};
+use amqp_tests::proxy::{Ending, Proxy};
 use amqp_tests::wire::DEADLINE;
 use amqp_tests::{Broker, RawClient, Version, drain};
 use tokio::time::{Duration, sleep, timeout};
@@ -11,6 +11,14 @@ use crate::{Gateway, SHARED_NAMES, start};
 const BODY: usize = 16 << 10;
 /// 160 MiB.
 const BACKLOG: u32 = 10_000;
+
+async fn behind_a_proxy() -> (Proxy, Gateway, String) {
+    let broker = Broker::shared(Version::V4_3).await;
+    let vhost = broker.vhost("held").await.name;
+    let proxy = Proxy::start(broker.address()).await;
+    let gateway = Gateway::start(&proxy.uri(&vhost), SHARED_NAMES).await;
+    (proxy, gateway, vhost)
+}
 
 async fn ready(client: &mut RawClient) -> u32 {
     let declare = amqp_codec::queue::Declare {
@@ -63,7 +71,7 @@ async fn a_consumer_that_reads_nothing_leaves_the_backlog_with_the_broker() {
 
     drop(stalled);
     let requeued = async {
-        while ready(&mut other).await < left + 2000 {
+        while ready(&mut other).await < left + 2200 {
             sleep(Duration::from_millis(100)).await;
         }
     };
@@ -73,11 +81,7 @@ async fn a_consumer_that_reads_nothing_leaves_the_backlog_with_the_broker() {
 #[tokio::test]
 #[cfg(target_os = "linux")]
 async fn a_broker_that_reads_nothing_stops_the_publisher() {
-    let broker = Broker::shared(Version::V4_3).await;
-    let vhost = broker.vhost("held").await;
-    let proxy = Proxy::start(broker.address()).await;
-    let uri = proxy.uri(&vhost.name);
-    let gateway = Gateway::start(&uri, SHARED_NAMES).await;
+    let (proxy, gateway, vhost) = behind_a_proxy().await;
     let mut client = RawClient::open(gateway.address, "/").await;
     client.open_channel(1).await;
     client.declare(1, "backlog", Table::EMPTY).await;
@@ -96,8 +100,65 @@ async fn a_broker_that_reads_nothing_stops_the_publisher() {
     link.to_server().release();
     publishing.await;
     client.close().await;
-    let stored = drain(broker.address(), &vhost.name, "backlog").await;
+    let stored = drain(proxy.address(), &vhost, "backlog").await;
     assert_eq!(stored.len(), BACKLOG as usize);
+}
+
+#[tokio::test]
+async fn a_slow_consumer_without_acks_takes_no_more_than_it_reads() {
+    let (_broker, _, gateway) = start(SHARED_NAMES).await;
+    let mut other = RawClient::open(gateway.address, "/").await;
+    other.open_channel(1).await;
+    other.declare(1, "backlog", Table::EMPTY).await;
+    for _ in 0..700 {
+        other.publish(1, "", "backlog", &[0; 200_000]).await;
+    }
+    ready(&mut other).await;
+
+    let mut slow = RawClient::open(gateway.address, "/").await;
+    slow.open_channel(1).await;
+    let consume = basic::Consume {
+        queue: short!("backlog"),
+        no_ack: true,
+        ..Default::default()
+    };
+    slow.call::<basic::ConsumeOk>(1, consume).await;
+    for _ in 0..50 {
+        slow.expect_content::<basic::Deliver>(1).await;
+        sleep(Duration::from_millis(20)).await;
+    }
+    // The sockets hold up to 50 more.
+    let left = ready(&mut other).await;
+    assert!(left >= 700 - 50 - 256 - 100, "{left}");
+}
+
+#[tokio::test]
+async fn a_close_is_not_answered_with_ok_alone_if_publishes_were_lost() {
+    let (proxy, gateway, _) = behind_a_proxy().await;
+    let mut client = RawClient::open(gateway.address, "/").await;
+    client.open_channel(1).await;
+    let link = proxy.links().remove(0);
+    link.to_server().hold();
+
+    let mut bytes = Vec::new();
+    let publish = basic::Publish::default();
+    amqp_codec::content::encode(
+        1,
+        &publish,
+        &basic::Properties::EMPTY,
+        b"a",
+        4096,
+        &mut bytes,
+    )
+    .unwrap();
+    let close = connection::Close::new(ReplyCode::REPLY_SUCCESS, "");
+    amqp_codec::frame::encode_method(0, &close, &mut bytes).unwrap();
+    client.send_bytes(bytes).await;
+    // The gateway has read both when it has answered a later client.
+    RawClient::open(gateway.address, "/").await;
+    link.cut(Ending::Reset);
+    let close: connection::Close = client.expect(0).await;
+    assert_eq!(close.reply_code, ReplyCode::CONNECTION_FORCED);
 }
 
 #[tokio::test]

@@ -68,13 +68,33 @@ class Forwarding(unittest.TestCase):
         self.assertEqual((method.routing_key, method.delivery_tag, body), (self.queue, 1, b"a"))
 
     def test_dead_letters_stay_with_their_tenant(self):
-        self.channel.exchange_declare("dead", "fanout")
-        self.channel.queue_bind(self.queue, "dead")
+        self.channel.exchange_declare("dead", "direct")
         for target in [{"x-dead-letter-exchange": "dead"}, {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": self.queue}]:
-            self.channel.basic_publish("", declare(self.channel, arguments={"x-message-ttl": 0, **target}), b"a")
+            source = declare(self.channel, arguments={"x-message-ttl": 0, **target})
+            self.channel.queue_bind(self.queue, "dead", source)
+            self.channel.basic_publish("", source, b"a")
         until(lambda: on_broker(self.queue) == 2)
         exchanges = {self.channel.basic_get(self.queue)[0].exchange for _ in range(2)}
         self.assertEqual(exchanges, {"dead", ""})
+
+    def test_a_shared_exchange_routes_within_each_tenant(self):
+        self.channel.queue_bind(self.queue, "amq.topic", "#")
+        for channel in [tenant("beta"), self.channel]:
+            channel.confirm_delivery()
+            channel.basic_publish("amq.topic", "", b"a")
+            channel.basic_publish("amq.topic", "a.b", b"a")
+        self.assertEqual(on_broker(self.queue), 2)
+        copied = pika.BasicProperties(headers={"CC": ["beta.orders"]})
+        self.assertRaisesRegex(ChannelClosedByBroker, "406", self.channel.basic_publish, "", "a", b"a", copied)
+
+    def test_an_auto_delete_queue_is_gone_before_the_cancel_ok(self):
+        self.channel.confirm_delivery()
+        for _ in range(50):
+            queue = declare(self.channel, auto_delete=True)
+            self.channel.basic_cancel(self.channel.basic_consume(queue, print))
+            self.channel.queue_declare(queue, durable=True, auto_delete=True)
+            self.channel.basic_publish("", queue, b"a", mandatory=True)
+            self.assertEqual(on_broker(queue), 1)
 
     def test_an_oversized_message_is_nacked(self):
         self.channel.confirm_delivery()
@@ -178,9 +198,9 @@ class Forwarding(unittest.TestCase):
 
 
 class Neighbours(unittest.TestCase):
-    def get_from_a_stream(self):
+    def get_from_a_stream(self, channel=None):
         """RabbitMQ closes the connection for this."""
-        channel = tenant()
+        channel = channel or tenant()
         stream = declare(channel, arguments={"x-queue-type": "stream"})
         self.assertRaisesRegex(AMQPConnectionError, "540", channel.basic_get, stream)
 
@@ -215,6 +235,33 @@ class Neighbours(unittest.TestCase):
         channel.connection.close()
         self.assertEqual([on_broker(queue, "beta") for queue in queues], [2, None, None])
 
+    def test_the_culprit_does_not_take_a_shared_auto_delete_queue_with_it(self):
+        for _ in range(5):
+            culprit, other = tenant(), tenant()
+            queue = declare(other, auto_delete=True)
+            for channel in [culprit, other]:
+                channel.basic_consume(queue, print)
+            self.get_from_a_stream(culprit)
+            declare(other)
+            self.assertEqual(on_broker(queue), 0)
+
+    def test_a_repeated_mistake_costs_the_others_one_delivery(self):
+        channel = tenant("beta")
+        queue = declare(channel, arguments={"x-queue-type": "quorum"})
+        channel.basic_publish("", queue, b"unacked")
+        deliveries = collect(channel, queue)
+        until(lambda: deliveries, channel)
+        stream = declare(tenant(), arguments={"x-queue-type": "stream"})
+        for _ in range(25):
+            self.assertRaisesRegex(AMQPConnectionError, "540", tenant().basic_get, stream)
+        until(lambda: len(deliveries) > 1, channel)
+        self.assertEqual(len(deliveries), 2)
+
+        culprit = tenant()
+        culprit.queue_delete(stream)
+        culprit.queue_declare(stream, durable=True)
+        self.assertIsNone(culprit.basic_get(stream)[0])
+
     def test_the_same_method_of_another_client_is_not_blamed(self):
         queue, done, errors = declare(tenant("beta")), threading.Event(), []
 
@@ -242,13 +289,14 @@ class Neighbours(unittest.TestCase):
         transactional.tx_select()
         reader.basic_qos(prefetch_count=1)
         collect(reader, declare(reader, arguments={"x-queue-type": "stream"}))
-        unconfirmed = tenant("beta")
+        requester, unconfirmed = tenant("beta"), tenant("beta")
+        collect(requester, REPLY_TO, auto_ack=True)
         queue = declare(unconfirmed)
         unconfirmed.basic_publish("", queue, b"x")
         until(lambda: on_broker(queue, "beta") == 1)
 
         self.get_from_a_stream()
-        for channel in [transactional, reader, unconfirmed]:
+        for channel in [transactional, reader, requester, unconfirmed]:
             self.assertRaisesRegex(AMQPConnectionError, "320", declare, channel)
 
 

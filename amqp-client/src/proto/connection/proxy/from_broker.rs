@@ -1,9 +1,9 @@
 //! Passes what the broker sends to a proxy's client.
 
 use amqp_codec::server::{Delivered, Message, PublishId};
-use amqp_codec::{ReplyCode, channel};
+use amqp_codec::{Method, ReplyCode, channel};
 
-use super::link::{Link, Purpose};
+use super::link::{Link, Purpose, Unwritten};
 use super::to_broker::refusal;
 use super::{Client, Connection, Refusal};
 use crate::error::{CloseCause, Initiator, RequestError};
@@ -25,11 +25,24 @@ impl Connection<Option<PublishId>> {
         event: Event<Option<PublishId>>,
         edit: impl FnMut(Message) -> Message,
     ) {
+        let closed = self.closed().cloned();
+        let culprit = closed
+            .as_ref()
+            .and_then(|closed| self.links.culprit(closed));
         if let Event::Reply(request, _) = &event {
+            match (self.forwarded_request(*request), closed) {
+                (Some((_, method)), Some(closed)) if culprit == Some(*request) => {
+                    let method = method.clone();
+                    (self.links.culprits).add(method, (&*closed).into(), self.shared.now);
+                }
+                (Some((_, Method::QueueDelete(delete))), _) => {
+                    let queue = delete.queue.clone();
+                    self.links.culprits.forget_queue(&queue);
+                }
+                _ => {}
+            }
             self.links.client_of_request.remove(request);
         }
-        let closed = self.closed().cloned();
-        let culprit = closed.and_then(|closed| self.links.culprit(&closed));
         self.with_links(client.id(), |_, links| {
             pass_back(links, client, event, culprit, edit)
         });
@@ -80,10 +93,11 @@ impl Link {
             Event::Delivered(..) if self.is_closing() => {}
             Event::Delivered(consumer, delivery) => {
                 let consumer = consumer_of(consumer);
-                self.reads_stream |= delivery.header(STREAM_OFFSET).is_some();
+                let body_len = delivery.body().len();
+                self.would_miss_messages |= delivery.header(STREAM_OFFSET).is_some();
                 match consumer.map(|to| delivery.forward(client, to, edit)) {
                     Some(Delivered::Settled(tag)) if self.purpose == Purpose::NoAck => {
-                        self.unwritten.push(tag)
+                        self.unwritten.push_back(Unwritten { tag, body_len });
                     }
                     Some(Delivered::NoRoom(_)) => {
                         let text = "too many bytes wait to be read: set a lower prefetch";
@@ -116,6 +130,8 @@ impl Link {
             Event::Reply(_, Err(RequestError::ChannelClosed { closed, .. })) => {
                 self.end(client, (&*closed).into())
             }
+            // Without the broker's close-ok, the last publishes may not have arrived.
+            Event::Reply(_, Err(_)) if self.is_closing() => self.end(client, lost_broker()),
             Event::Reply(_, Err(error)) => self.fail(client, refusal(error)),
             Event::Settled(_, None, _)
             | Event::Opened

@@ -1,5 +1,7 @@
 //! What a connection remembers of a channel that works for a proxy's client.
 
+use std::collections::VecDeque;
+
 use amqp_codec::{Method, MethodId, ReplyCode, channel, server};
 
 use super::{Client, Refusal};
@@ -16,11 +18,12 @@ pub(super) struct Link {
     /// The unanswered requests, and the answered ones that would set up a channel like this one.
     pub(super) requests: Vec<Request>,
     /// The deliveries of a [`Purpose::NoAck`] that the client's socket has not taken yet.
-    pub(super) unwritten: Vec<DeliveryTag>,
+    pub(super) unwritten: VecDeque<Unwritten>,
     /// Whether the link has published without confirms since its last reply.
     pub(super) has_unconfirmed: bool,
-    /// Whether it has had a consumer of a stream, which would start again at another offset.
-    pub(super) reads_stream: bool,
+    /// Whether it has had a consumer that cannot start again without a gap: one of a stream, or of
+    /// direct replies, whose address ends with the channel.
+    pub(super) would_miss_messages: bool,
     pub(super) has_ended: bool,
 }
 
@@ -32,6 +35,11 @@ pub(super) enum Purpose {
     /// what the client does not read. Those acks must not join the client's transaction.
     NoAck,
     OwnCall,
+}
+
+pub(super) struct Unwritten {
+    pub(super) tag: DeliveryTag,
+    pub(super) body_len: usize,
 }
 
 pub(super) struct Request {
@@ -84,9 +92,9 @@ impl Link {
             purpose,
             upstream: None,
             requests: Vec::new(),
-            unwritten: Vec::new(),
+            unwritten: VecDeque::new(),
             has_unconfirmed: false,
-            reads_stream: false,
+            would_miss_messages: false,
             has_ended: false,
         };
         link.ask(channel::Open::default().into(), None);
@@ -102,6 +110,13 @@ impl Link {
                 is_suspect: false,
             });
         }
+    }
+
+    pub(super) fn close(&mut self) {
+        self.ask(
+            channel::Close::new(ReplyCode::REPLY_SUCCESS, "").into(),
+            None,
+        );
     }
 
     pub(super) fn request(&self, id: RequestId) -> Option<&Request> {
@@ -130,6 +145,30 @@ impl Link {
     pub(super) fn is_closing(&self) -> bool {
         let last = self.requests.last();
         last.is_some_and(|request| matches!(request.method, Method::ChannelClose(_)))
+    }
+
+    /// Records that the first unsent request has been sent.
+    pub(super) fn sent(&mut self, id: RequestId) {
+        if let Some(request) = self
+            .requests
+            .iter_mut()
+            .find(|it| it.state == State::Unsent)
+        {
+            request.state = State::Sent(id);
+        }
+    }
+
+    /// Takes the deliveries that cannot be among the last `bytes` of the client's output.
+    pub(super) fn take_written(&mut self, bytes: usize) -> impl Iterator<Item = DeliveryTag> {
+        let mut left = bytes;
+        let newest_first = self.unwritten.iter().rev();
+        let waiting = newest_first.take_while(|it| {
+            // Counts a byte for the frames, so that empty bodies wait too.
+            let after = left.saturating_sub(it.body_len.saturating_add(1));
+            std::mem::replace(&mut left, after) > 0
+        });
+        let written = self.unwritten.len().saturating_sub(waiting.count());
+        self.unwritten.drain(..written).map(|it| it.tag)
     }
 
     /// Records the reply to a request, and keeps the request only if it has a lasting effect.
@@ -168,18 +207,22 @@ impl Link {
     /// Refuses the client's channel. The broker's channel stays until the broker has closed it.
     pub(super) fn fail(&mut self, client: &mut Client, refusal: Refusal) {
         if self.purpose != Purpose::OwnCall {
-            client.fail_with(self.channel, refusal);
+            client.fail_with(self.channel, refusal.clone());
+            // The channel may have ended with a connection.close that waits for its answer.
+            if refusal.reply_code.is_hard() {
+                client.fail_with(server::ChannelId::CONNECTION, refusal);
+            }
         }
         self.has_ended |= self.is_closing() || self.upstream.is_none();
         self.requests
             .retain(|request| request.state != State::Unsent);
-        self.ask(channel::Close::default().into(), None);
+        self.close();
     }
 
     /// Whether the client need not know that the link's connection has ended.
     pub(super) fn can_be_restored(&self) -> bool {
         let is_transactional = (self.methods()).any(|method| method.id() == MethodId::TX_SELECT);
-        !(self.has_unconfirmed || self.reads_stream || is_transactional)
+        !(self.has_unconfirmed || self.would_miss_messages || is_transactional)
     }
 
     pub(super) fn start_anew(&mut self, closed: Option<&Closed>) {

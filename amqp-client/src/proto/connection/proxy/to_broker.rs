@@ -11,6 +11,7 @@ use super::{Client, Connection, Refusal};
 use crate::error::UsageError;
 use crate::message::Publication;
 use crate::proto::delivery::{DeliveryTag, STREAM_OFFSET, Settle};
+use crate::proto::ids::RequestId;
 use crate::proto::queue_types::KnownType;
 
 /// The prefetch of a consumer that has none. RabbitMQ's quorum queues have the same limit.
@@ -38,15 +39,15 @@ impl Connection<Option<PublishId>> {
     /// is the batch that the client's socket is writing. Call this even if there are no events.
     ///
     /// A publish for which the broker has no room stays in `events` with all that follows. The
-    /// client's connection then stops reading at its `unanswered_max`. It is also
-    /// [blocked](server::Connection::block) while this connection is.
+    /// client's connection then stops reading at its `unanswered_max`. While this connection is
+    /// blocked, so is [each client that publishes](server::Connection::block).
     ///
     /// - A message that is [too large](Publish::too_large) is nacked. Without confirms it closes the
     ///   client's channel with 406, like all else that this connection refuses to send.
     /// - This connection never stops reading for one client, so prefetch limits are all that holds
     ///   the broker back. A consumer without one gets 2,000, as on RabbitMQ's quorum queues.
     /// - A consumer without acks has acks and a prefetch of 256 on the broker, on a second channel.
-    ///   Its messages are acked when `output` is empty.
+    ///   Its messages are acked once the client's socket has taken them.
     pub fn forward(
         &mut self,
         client: &mut Client,
@@ -64,12 +65,16 @@ impl Connection<Option<PublishId>> {
                 events.pop_front();
             }
             for link in links {
-                if output.is_empty() || link.is_closing() {
-                    connection.settle_all(&link.unwritten, Settle::Ack);
-                    link.unwritten.clear();
+                // If the client has gone, the broker requeues what it has not been sent.
+                if client.is_open() {
+                    let unwritten = match link.is_closing() {
+                        true => 0,
+                        false => client.unwritten(output),
+                    };
+                    connection.settle_all(link.take_written(unwritten), Settle::Ack);
                 }
                 if let Err(error) = connection.send_requests(link, client.id()) {
-                    link.fail(client, refusal(error));
+                    link.fail(client, error);
                 }
             }
         });
@@ -94,7 +99,10 @@ impl Connection<Option<PublishId>> {
                 deliveries,
                 ..
             } => {
-                self.settle_all(deliveries, Settle::from_client(*outcome, *method));
+                self.settle_all(
+                    deliveries.iter().copied(),
+                    Settle::from_client(*outcome, *method),
+                );
             }
             Event::Consume { consumer, consume } => {
                 let purpose = match consume.no_ack && consume.queue != DIRECT_REPLY_TO {
@@ -125,7 +133,7 @@ impl Connection<Option<PublishId>> {
             | Event::ChannelClosed { .. } => {
                 for link in links.iter_mut().filter(|link| link.channel == channel) {
                     link.has_ended |= link.upstream.is_none() && has_given_up(client, channel);
-                    link.ask(channel::Close::default().into(), None);
+                    link.close();
                 }
             }
             Event::Request { method, .. } => self.pass_request(links, client, channel, method),
@@ -165,7 +173,7 @@ impl Connection<Option<PublishId>> {
                 return;
             };
             for it in commit.settlements {
-                self.settle_all(&it.deliveries, Settle::from_client(it.outcome, it.method));
+                self.settle_all(it.deliveries, Settle::from_client(it.outcome, it.method));
             }
         }
         link.ask(method.clone(), None);
@@ -199,49 +207,69 @@ impl Connection<Option<PublishId>> {
         Progress::Done
     }
 
-    fn settle_all(&mut self, tags: &[DeliveryTag], how: Settle) {
+    fn settle_all(&mut self, tags: impl IntoIterator<Item = DeliveryTag>, how: Settle) {
         for tag in tags {
             // If the tag's channel has ended, the broker has requeued the message.
             if let Ok(mut view) = self.channel(tag.channel) {
-                let _ = view.settle(*tag, how);
+                let _ = view.settle(tag, how);
             }
         }
     }
 
-    fn send_requests(&mut self, link: &mut Link, client: u64) -> Result<(), UsageError> {
-        if !self.is_open() || link.has_ended {
-            return Ok(());
-        }
-        for request in link
-            .requests
-            .iter_mut()
-            .filter(|it| it.state == State::Unsent)
+    fn send_requests(&mut self, link: &mut Link, client: u64) -> Result<(), Refusal> {
+        while self.is_open()
+            && !link.has_ended
+            && let Some(request) = link
+                .requests
+                .iter_mut()
+                .find(|it| it.state == State::Unsent)
         {
+            if let Some(refusal) =
+                (self.links.culprits).refusal_of(&request.method, self.shared.now)
+            {
+                return Err(refusal);
+            }
             let id = self.next_request();
             if request.is_suspect && !self.links.start_trial(id) {
                 break;
             }
-            match (link.upstream, request.method.clone(), request.consumer) {
-                (None, ..) => {
-                    let upstream = self.open_channel(id)?;
-                    let view = self.channel(upstream)?;
-                    view.channel.use_early(view.shared);
-                    link.upstream = Some(upstream);
-                    self.links.client_of_channel.insert(upstream, client);
-                }
-                (Some(upstream), Method::BasicConsume(mut consume), Some(consumer)) => {
-                    link.reads_stream |= consume.arguments.contains_key(STREAM_OFFSET)
-                        || self.shared.queue_types.type_of(&consume.queue) == KnownType::Stream;
-                    consume.no_ack &= link.purpose != Purpose::NoAck;
-                    let prefetch = Some(consumer.prefetch);
-                    self.channel(upstream)?.consume(id, &consume, prefetch)?;
-                }
-                (Some(upstream), method, _) => self.channel(upstream)?.forward(id, method)?,
-            }
-            request.state = State::Sent(id);
+
+            let (method, consumer) = (request.method.clone(), request.consumer);
+            self.send_request(link, id, method, consumer)
+                .map_err(refusal)?;
+            link.sent(id);
             self.links.client_of_request.insert(id, client);
+            self.links
+                .client_of_channel
+                .extend(link.upstream.map(|id| (id, client)));
         }
         Ok(())
+    }
+
+    fn send_request(
+        &mut self,
+        link: &mut Link,
+        id: RequestId,
+        method: Method<'static>,
+        consumer: Option<Consumer>,
+    ) -> Result<(), UsageError> {
+        let Some(upstream) = link.upstream else {
+            let upstream = self.open_channel(id)?;
+            link.upstream = Some(upstream);
+            let view = self.channel(upstream)?;
+            view.channel.use_early(view.shared);
+            return Ok(());
+        };
+        match (method, consumer) {
+            (Method::BasicConsume(mut consume), Some(consumer)) => {
+                link.would_miss_messages |= consume.queue == DIRECT_REPLY_TO
+                    || consume.arguments.contains_key(STREAM_OFFSET)
+                    || self.shared.queue_types.type_of(&consume.queue) == KnownType::Stream;
+                consume.no_ack &= link.purpose != Purpose::NoAck;
+                (self.channel(upstream)?).consume(id, &consume, Some(consumer.prefetch))
+            }
+            (method, _) => self.channel(upstream)?.forward(id, method),
+        }
     }
 }
 

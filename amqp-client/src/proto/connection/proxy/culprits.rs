@@ -1,0 +1,51 @@
+//! The requests for which the broker has closed a connection.
+//!
+//! A client that makes such a request often reconnects and makes it again. Each lost connection
+//! would count against the delivery limit of all other clients' unacked messages.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use amqp_codec::{Method, ShortStr};
+
+use super::Refusal;
+
+const REMEMBERED_MAX: usize = 256;
+/// After this time the broker gets the request again, in case its cause has been removed.
+const REMEMBERED_FOR: Duration = Duration::from_secs(300);
+
+#[derive(Default)]
+pub(super) struct Culprits(VecDeque<Culprit>);
+
+struct Culprit {
+    method: Method<'static>,
+    refusal: Refusal,
+    since: Instant,
+}
+
+impl Culprits {
+    pub(super) fn add(&mut self, mut method: Method<'static>, refusal: Refusal, since: Instant) {
+        // A request without a name, such as tx.commit, is the same for all clients.
+        if method.queue_mut().is_none() && method.exchanges_mut().next().is_none() {
+            return;
+        }
+        self.0.truncate(REMEMBERED_MAX - 1);
+        self.0.push_front(Culprit {
+            method,
+            refusal,
+            since,
+        });
+    }
+
+    /// What the broker has lately answered to this very request.
+    pub(super) fn refusal_of(&self, method: &Method<'static>, now: Instant) -> Option<Refusal> {
+        let culprit = self.0.iter().find(|culprit| culprit.method == *method)?;
+        (now.saturating_duration_since(culprit.since) < REMEMBERED_FOR)
+            .then(|| culprit.refusal.clone())
+    }
+
+    /// The next queue with this name may be of another type.
+    pub(super) fn forget_queue(&mut self, queue: &ShortStr<'static>) {
+        (self.0).retain_mut(|culprit| culprit.method.queue_mut().is_none_or(|it| it != queue));
+    }
+}
