@@ -21,7 +21,7 @@ pub(crate) fn transfer(
         results[0] = pin!(stream.write_buf(output)).poll(cx);
     }
     if let Some(input) = input {
-        input.reserve(64 << 10);
+        input.reserve(256 << 10);
         results[1] = pin!(stream.read_buf(input)).poll(cx);
     }
     if results.iter().any(Poll::is_ready) {
