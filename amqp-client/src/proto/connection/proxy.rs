@@ -122,12 +122,13 @@ impl Connection<Option<PublishId>> {
     /// By then, [`forward_back`](Self::forward_back) has nacked each unconfirmed publish, and has
     /// closed the connection of each client that cannot go on:
     ///
-    /// - with the broker's error, if a request of the client has caused it. If the error fits several
-    ///   requests, those are repeated one at a time, which may cost another connection. For five
-    ///   minutes, the same request for a queue or exchange then gets that error without reaching the broker,
-    ///   unless a client deletes its queue;
-    /// - with 320, if the client has a channel that has transactions, reads a stream or direct replies,
-    ///   or has published without confirms since its last reply. Nothing else could tell it what was lost.
+    /// - With the broker's error, if a request of the client has caused it. If the error fits
+    ///   several requests, those are repeated one at a time, which may cost another connection. For
+    ///   five minutes, the same request for a queue or exchange then gets that error without
+    ///   reaching the broker, unless a client deletes its queue.
+    /// - With 320, if the client has a channel that has transactions, reads a stream or direct
+    ///   replies, or has published without confirms since its last reply. Nothing else could tell
+    ///   the client what was lost.
     pub fn take_over(&mut self, ended: Self) {
         let closed = ended.closed().cloned();
         self.links.by_client = ended.links.by_client;
@@ -143,8 +144,9 @@ impl Connection<Option<PublishId>> {
         step(self, &mut links);
 
         for link in links.extract_if(.., |link| link.has_ended) {
-            link.upstream
-                .inspect(|id| _ = self.links.client_of_channel.remove(id));
+            if let Some(upstream) = &link.upstream {
+                self.links.client_of_channel.remove(upstream);
+            }
             for request in link.unanswered() {
                 self.links.client_of_request.remove(&request);
             }

@@ -57,7 +57,7 @@ async fn a_consumer_that_reads_nothing_leaves_the_backlog_with_the_broker() {
     let settled = async {
         let mut last = BACKLOG;
         loop {
-            sleep(Duration::from_millis(500)).await;
+            sleep(Duration::from_secs(1)).await;
             let now = ready(&mut other).await;
             if now == std::mem::replace(&mut last, now) && now <= BACKLOG - 2256 {
                 return now;

@@ -109,7 +109,9 @@ impl Link {
             }
             Event::MessageTooLarge(.., too_large) => self.fail(client, refusal(too_large)),
             Event::ConsumerCancelled(_, consumer, _) => {
-                consumer_of(consumer).inspect(|id| client.cancel(*id));
+                if let Some(consumer) = consumer_of(consumer) {
+                    client.cancel(consumer);
+                }
                 self.requests.retain(|request| !request.has_id(consumer.0));
             }
             Event::Reply(request, Ok(reply)) => self.reply(client, request, reply, edit),
