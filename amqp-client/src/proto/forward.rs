@@ -48,7 +48,8 @@ impl<P: PublishData> ChannelView<'_, P> {
             };
         }
         if let Method::ChannelClose(close) = method {
-            let (code, text) = (close.reply_code, close.reply_text.into_owned());
+            let code = close.reply_code;
+            let text = close.reply_text.into_owned();
             (self.channel).close(Some(request), false, code, text, self.shared);
             return Ok(());
         }

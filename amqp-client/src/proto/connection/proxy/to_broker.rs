@@ -234,7 +234,8 @@ impl Connection<Option<PublishId>> {
                 break;
             }
 
-            let (method, consumer) = (request.method.clone(), request.consumer);
+            let method = request.method.clone();
+            let consumer = request.consumer;
             self.send_request(link, id, method, consumer)
                 .map_err(refusal)?;
             link.sent(id);
