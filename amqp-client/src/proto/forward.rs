@@ -14,7 +14,7 @@ use crate::message::{Message, Publication};
 use crate::outcome::{Outcome, UnknownReason};
 
 /// The connection to a client of the proxy. It keeps the broker's tag for each of its deliveries.
-type Client = server::Connection<DeliveryTag>;
+pub(super) type Client = server::Connection<DeliveryTag>;
 
 impl<P: PublishData> ChannelView<'_, P> {
     /// Like [`call`](Self::call), for the method of a [`server::Event::Request`]. It differs in what

@@ -15,6 +15,7 @@ use self::link::{Link, Purpose};
 use super::Connection;
 use crate::error::Closed;
 use crate::proto::event::Event;
+use crate::proto::forward::Client;
 use crate::proto::ids::{ChannelId, RequestId};
 
 mod culprits;
@@ -22,7 +23,6 @@ mod from_broker;
 mod link;
 mod to_broker;
 
-type Client = server::Connection<crate::proto::delivery::DeliveryTag>;
 type Refusal = channel::Close<'static>;
 
 /// The links of all clients. A client is known by its [id](server::Connection::id).

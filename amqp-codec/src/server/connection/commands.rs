@@ -182,15 +182,9 @@ impl<D> Connection<D> {
     /// ended: they stop counting for `unanswered_max`. To keep the memory bounded, call it after
     /// the channel's earlier publishes are stored.
     pub fn fail(&mut self, channel: ChannelId, code: ReplyCode, text: &str) {
-        self.all_answered(channel);
-        let method = match channel {
-            ChannelId::CONNECTION => MethodId::default(),
-            channel => match by_id(&mut self.channels, channel) {
-                Some(channel) => channel.method,
-                None => return,
-            },
-        };
-        self.raise(channel.number(), method, &Fault::new(code, text));
+        let method = self.find(channel).map(|channel| channel.method);
+        let close = Fault::new(code, text).to_close(method.unwrap_or_default());
+        self.fail_with(channel, close);
     }
 
     /// Like [`fail`](Self::fail), but sends the code, the text and the method of `close` as they

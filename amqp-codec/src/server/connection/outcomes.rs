@@ -35,11 +35,8 @@ impl<D> Connection<D> {
     /// Like `fail`, it answers the other publishes of the channel and its commit too. Drop the
     /// publishes and requests that came behind the refused one, as RabbitMQ does.
     pub fn fail_publish(&mut self, publish: PublishId, code: ReplyCode, text: &str) {
-        self.all_answered(publish.channel);
-        if self.find(publish.channel).is_some() {
-            let fault = Fault::new(code, text);
-            self.raise(publish.channel.number(), MethodId::BASIC_PUBLISH, &fault);
-        }
+        let close = Fault::new(code, text).to_close(MethodId::BASIC_PUBLISH);
+        self.fail_with(publish.channel, close);
     }
 
     fn settle_publish(&mut self, publish: PublishId, is_ack: bool) {

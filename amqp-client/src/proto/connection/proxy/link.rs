@@ -147,17 +147,6 @@ impl Link {
         last.is_some_and(|request| matches!(request.method, Method::ChannelClose(_)))
     }
 
-    /// Records that the first unsent request has been sent.
-    pub(super) fn sent(&mut self, id: RequestId) {
-        if let Some(request) = self
-            .requests
-            .iter_mut()
-            .find(|it| it.state == State::Unsent)
-        {
-            request.state = State::Sent(id);
-        }
-    }
-
     /// Takes the deliveries that cannot be among the last `bytes` of the client's output.
     pub(super) fn take_written(&mut self, bytes: usize) -> impl Iterator<Item = DeliveryTag> {
         let mut left = bytes;

@@ -6,12 +6,12 @@ use std::fmt::Display;
 use amqp_codec::server::{self, Batch, Event, Publish, PublishId};
 use amqp_codec::{Method, ReplyCode, channel};
 
-use super::link::{Consumer, Link, Purpose, State};
+use super::link::{Consumer, Link, Purpose, Request, State};
 use super::{Client, Connection, Refusal};
 use crate::error::UsageError;
 use crate::message::Publication;
 use crate::proto::delivery::{DeliveryTag, STREAM_OFFSET, Settle};
-use crate::proto::ids::RequestId;
+use crate::proto::ids::{ChannelId, RequestId};
 use crate::proto::queue_types::KnownType;
 
 /// The prefetch of a consumer that has none. RabbitMQ's quorum queues have the same limit.
@@ -217,16 +217,13 @@ impl Connection<Option<PublishId>> {
     }
 
     fn send_requests(&mut self, link: &mut Link, client: u64) -> Result<(), Refusal> {
-        while self.is_open()
-            && !link.has_ended
-            && let Some(request) = link
-                .requests
-                .iter_mut()
-                .find(|it| it.state == State::Unsent)
-        {
-            if let Some(refusal) =
-                (self.links.culprits).refusal_of(&request.method, self.shared.now)
-            {
+        if !self.is_open() || link.has_ended {
+            return Ok(());
+        }
+        let is_unsent = |request: &&mut Request| request.state == State::Unsent;
+        for request in link.requests.iter_mut().filter(is_unsent) {
+            let now = self.shared.now;
+            if let Some(refusal) = self.links.culprits.refusal_of(&request.method, now) {
                 return Err(refusal);
             }
             let id = self.next_request();
@@ -234,42 +231,53 @@ impl Connection<Option<PublishId>> {
                 break;
             }
 
-            let method = request.method.clone();
-            let consumer = request.consumer;
-            self.send_request(link, id, method, consumer)
-                .map_err(refusal)?;
-            link.sent(id);
+            match link.upstream {
+                None => link.upstream = Some(self.open_link(id, client).map_err(refusal)?),
+                Some(upstream) => {
+                    link.would_miss_messages |= self.cannot_resume(&request.method);
+                    self.send_request(upstream, id, request, link.purpose)
+                        .map_err(refusal)?;
+                }
+            }
+            request.state = State::Sent(id);
             self.links.client_of_request.insert(id, client);
-            self.links
-                .client_of_channel
-                .extend(link.upstream.map(|id| (id, client)));
         }
         Ok(())
     }
 
+    /// Opens a channel for a client, which takes further requests at once.
+    fn open_link(&mut self, id: RequestId, client: u64) -> Result<ChannelId, UsageError> {
+        let upstream = self.open_channel(id)?;
+        let view = self.channel(upstream)?;
+        view.channel.use_early(view.shared);
+        self.links.client_of_channel.insert(upstream, client);
+        Ok(upstream)
+    }
+
+    /// Whether the method starts a consumer that [would miss messages](Link::would_miss_messages).
+    fn cannot_resume(&self, method: &Method<'_>) -> bool {
+        let Method::BasicConsume(consume) = method else {
+            return false;
+        };
+        consume.queue == DIRECT_REPLY_TO
+            || consume.arguments.contains_key(STREAM_OFFSET)
+            || self.shared.queue_types.type_of(&consume.queue) == KnownType::Stream
+    }
+
     fn send_request(
         &mut self,
-        link: &mut Link,
+        upstream: ChannelId,
         id: RequestId,
-        method: Method<'static>,
-        consumer: Option<Consumer>,
+        request: &Request,
+        purpose: Purpose,
     ) -> Result<(), UsageError> {
-        let Some(upstream) = link.upstream else {
-            let upstream = self.open_channel(id)?;
-            link.upstream = Some(upstream);
-            let view = self.channel(upstream)?;
-            view.channel.use_early(view.shared);
-            return Ok(());
-        };
-        match (method, consumer) {
+        let mut view = self.channel(upstream)?;
+        match (request.method.clone(), request.consumer) {
             (Method::BasicConsume(mut consume), Some(consumer)) => {
-                link.would_miss_messages |= consume.queue == DIRECT_REPLY_TO
-                    || consume.arguments.contains_key(STREAM_OFFSET)
-                    || self.shared.queue_types.type_of(&consume.queue) == KnownType::Stream;
-                consume.no_ack &= link.purpose != Purpose::NoAck;
-                (self.channel(upstream)?).consume(id, &consume, Some(consumer.prefetch))
+                consume.no_ack &= purpose != Purpose::NoAck;
+                view.consume(id, &consume, Some(consumer.prefetch))
             }
-            (method, _) => self.channel(upstream)?.forward(id, method),
+            (method, _) => view.forward(id, method),
         }
     }
 }
