@@ -8,9 +8,9 @@ use std::hash::{DefaultHasher, Hasher};
 
 use amqp_codec::ShortStr;
 use amqp_codec::content::Property;
+use rustc_hash::FxHashSet;
 
 use crate::config::ConfirmOptions;
-use crate::id_map::IdMap;
 use crate::message::{ID_PREFIX_LEN, IdOrigin, Message};
 use crate::proto::brokers::Behaviour;
 
@@ -33,8 +33,8 @@ pub(super) struct ById {
 /// ones. A whole set is cleared at once, which is much cheaper than a removal at each confirm.
 #[derive(Debug, Default)]
 struct GivenIds {
-    newer: IdMap<u32, ()>,
-    older: IdMap<u32, ()>,
+    newer: FxHashSet<u32>,
+    older: FxHashSet<u32>,
     /// The first publish that does not belong to `older`.
     older_end: u64,
 }
@@ -88,7 +88,7 @@ impl ById {
         let hash: u32 = hash(id);
         self.given
             .as_ref()
-            .is_some_and(|given| given.newer.contains_key(&hash) || given.older.contains_key(&hash))
+            .is_some_and(|given| given.newer.contains(&hash) || given.older.contains(&hash))
     }
 
     /// Whether the client has made this id. If so, the broker has left it as it was.
@@ -108,9 +108,7 @@ impl GivenIds {
             self.older_end = seq;
         }
         // One publish that is never confirmed must not make the set grow for ever.
-        self.newer.len() < MAX_SEARCHED
-            && !self.older.contains_key(&hash)
-            && self.newer.insert(hash, ()).is_none()
+        self.newer.len() < MAX_SEARCHED && !self.older.contains(&hash) && self.newer.insert(hash)
     }
 }
 
