@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use amqp_broker::protocol::Outcome;
 use amqp_client::proto::Settle;
 use amqp_client::{Counts, FollowedBy};
+use amqp_codec::server::Outcome;
 
 use super::explain::Who;
 use super::log::{ConfirmEnd, Log, PublishEnd, Published, TxEnd};

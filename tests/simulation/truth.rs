@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use amqp_broker::protocol::Outcome;
+use amqp_codec::server::Outcome;
 use tokio::time::Instant;
 
 #[derive(Debug, Default)]

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use amqp_broker::protocol::{
-    ChannelId, ConsumerId, Delivered, Message, Outcome, Publish, PublishId, Redelivered,
-};
 use amqp_client::codec::basic::Properties;
 use amqp_client::codec::{Method, ReplyCode, ShortStr, basic, exchange, queue, table, tx};
 use amqp_client::{DIRECT_REPLY_TO, RETURN_NUMBER};
+use amqp_codec::server::{
+    ChannelId, ConsumerId, Delivered, Message, Outcome, Publish, PublishId, Redelivered,
+};
 use tokio::time::Instant;
 
 use super::content::{body, finds_no_queue, number_of};

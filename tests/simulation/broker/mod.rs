@@ -1,4 +1,4 @@
-//! A broker that records its actions: the real server side of a connection ([`protocol`](amqp_broker::protocol)), with
+//! A broker that records its actions: the real server side of a connection ([`amqp_codec::server`]), with
 //! answers, confirms and messages that depend on the seed.
 //!
 //! Each connection is a task. The client's requests become jobs on an agenda: answers, confirms, deliveries, the end.
@@ -18,10 +18,10 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use amqp_broker::Version;
-use amqp_broker::protocol::{
+use amqp_client::codec::{Method, ReplyCode, connection};
+use amqp_codec::server::{
     Batch, ChannelEnded, ChannelId, Config, Connection, ConsumerId, Ended, Event, Input,
 };
-use amqp_client::codec::{Method, ReplyCode, connection};
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};

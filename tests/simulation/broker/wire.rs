@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use amqp_broker::protocol::{Batch, ChannelId};
 use amqp_client::codec::{Frame, Limits, Method, MethodId, RawFrame};
+use amqp_codec::server::{Batch, ChannelId};
 use bytes::{Buf, BytesMut};
 use tokio::time::Instant;
 

@@ -33,10 +33,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use amqp_broker::codec::{queue, table};
-use amqp_broker::protocol::Config;
 use amqp_broker::{Broker, Version};
 use amqp_client::codec::MethodId;
 use amqp_client::{ConnectOptions, Connection};
+use amqp_codec::server::Config;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 

@@ -185,8 +185,7 @@ impl Stage {
         };
         let (id, message) = self.message(Some(queue), "", size);
         let body = message.body().to_vec().into();
-        let message =
-            amqp_broker::protocol::Message::new(&ShortStr::EMPTY, &key, &properties, body);
+        let message = amqp_codec::server::Message::new(&ShortStr::EMPTY, &key, &properties, body);
         match self.broker.queue(name).put_message(message) {
             true => self.tell(id, Told::Confirmed),
             false => self.tell(id, Told::InNoQueue),

@@ -59,7 +59,7 @@ struct Row {
 
 /// A broker with the queue `work`, and a client that reaches it through pipes, for virtual time.
 async fn piped() -> (Arc<Broker>, Client) {
-    let config = amqp_broker::protocol::Config::default().message_max(BODY_MAX as u64);
+    let config = amqp_codec::server::Config::default().message_max(BODY_MAX as u64);
     let broker = Arc::new(Broker::builder().config(config).start().await.unwrap());
     broker.queue("work").declare();
 

@@ -371,12 +371,8 @@ async fn parks_a_message_without_its_headers_if_they_cannot_be_decoded() {
         headers: Some(deep.into()),
         ..Properties::EMPTY
     };
-    let message = amqp_broker::protocol::Message::new(
-        &short!(""),
-        &short!("work"),
-        &properties,
-        "tea".into(),
-    );
+    let message =
+        amqp_codec::server::Message::new(&short!(""), &short!("work"), &properties, "tea".into());
     assert!(broker.queue("work").put_message(message));
     let calls = Arc::new(AtomicUsize::new(0));
     let (stop, running) = run(&client, failing("no".to_owned(), calls.clone()));

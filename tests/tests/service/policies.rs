@@ -8,7 +8,7 @@ use crate::support::*;
 
 fn bodies(broker: &amqp_broker::Broker) -> Vec<String> {
     let messages = broker.queue("work").messages();
-    let text = |message: &amqp_broker::protocol::Message| {
+    let text = |message: &amqp_codec::server::Message| {
         String::from_utf8_lossy(message.body()).into_owned()
     };
     messages.iter().map(text).collect()

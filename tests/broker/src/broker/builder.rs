@@ -2,6 +2,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+use amqp_codec::server::Config;
 use tokio::net::TcpListener;
 
 use super::Broker;
@@ -11,7 +12,6 @@ use super::host::{DeprecatedFeature, Version};
 use super::listener::listen;
 use super::server::Shared;
 use super::transport::Tls;
-use crate::protocol::Config;
 
 /// The settings of a broker that is not started yet.
 #[must_use = "the broker begins with `start`"]

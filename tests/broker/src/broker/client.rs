@@ -1,9 +1,9 @@
 use std::sync::Arc;
 
+use amqp_codec::server::ChannelId;
 use amqp_codec::{MethodId, ReplyCode};
 
 use super::link::Link;
-use crate::protocol::ChannelId;
 
 /// A client's connection, seen from the broker. Commands to a connection that has ended do nothing.
 #[derive(Debug, Clone)]

@@ -3,6 +3,9 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 
+use amqp_codec::server::{
+    ChannelId, Connection, ConsumerId, Delivered, Message, PublishId, Redelivered, Reservation,
+};
 use amqp_codec::{ReplyCode, ShortStr};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -13,9 +16,6 @@ use super::passwords::Secret;
 use super::shared_host::SharedHost;
 use super::sync::lock;
 use super::wire::Wire;
-use crate::protocol::{
-    ChannelId, Connection, ConsumerId, Delivered, Message, PublishId, Redelivered, Reservation,
-};
 
 /// A virtual host with the consumers of connections.
 pub(crate) type Host = SharedHost<Remote>;

@@ -2,6 +2,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use amqp_codec::basic::Properties;
+use amqp_codec::server::Message;
 use amqp_codec::{ShortStr, queue};
 use bytes::Bytes;
 
@@ -11,7 +12,6 @@ use super::link::{Host, Remote};
 use super::refusal::Refusal;
 use super::server::Shared;
 use super::sync::PATIENCE;
-use crate::protocol::Message;
 
 /// A queue of a [`Broker`](super::Broker), for a test that looks into it or fills it.
 #[derive(Debug, Clone)]

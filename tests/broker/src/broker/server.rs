@@ -3,6 +3,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 use std::time::SystemTime;
 
+use amqp_codec::server::{ChannelId, Config, Connection, Quirk};
 use amqp_codec::{ReplyCode, Table};
 use tokio::sync::Notify;
 
@@ -12,7 +13,6 @@ use super::host::{ConnectionId, DeprecatedFeature, Gauge, Held, Overdue, Version
 use super::link::{Host, Link, Remote};
 use super::passwords::{Passwords, Secret, Validity};
 use super::sync::{lock, now};
-use crate::protocol::{ChannelId, Config, Connection, Quirk};
 
 /// What the tasks of a broker share.
 #[derive(Debug)]

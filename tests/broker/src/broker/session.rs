@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use amqp_codec::server::{ChannelEnded, ChannelId, ConsumerId, Event, Input, Outcome, Redelivered};
 use amqp_codec::{Method, MethodId, basic, connection, exchange, queue, tx};
 
 use super::host::{Client, Got, Held, Origin, Prefetch, QueueId, Settlement};
@@ -15,7 +16,6 @@ use super::link::{Host, Link, Remote};
 use super::refusal::Refusal;
 use super::server::Shared;
 use super::sync::now;
-use crate::protocol::{ChannelEnded, ChannelId, ConsumerId, Event, Input, Outcome, Redelivered};
 use publishing::Posted;
 
 /// How a broker refuses publishes instead of blocking them.

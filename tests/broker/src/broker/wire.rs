@@ -7,10 +7,9 @@ use std::task::Poll;
 
 use amqp_codec::MethodId;
 use amqp_codec::frame::FRAME_OVERHEAD;
+use amqp_codec::server::{Batch, Input};
 use bytes::Buf as _;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
-
-use crate::protocol::{Batch, Input};
 
 /// The minimum room for a read in bytes.
 const READ_SIZE: usize = 16 * 1024;

@@ -1,7 +1,7 @@
 //! Messages and field values as JSON. What JSON has no type for is an object with one key, such as `$base64`.
 
-use amqp_broker::protocol::Message;
 use amqp_codec::basic::Properties;
+use amqp_codec::server::Message;
 use amqp_codec::{Array, Decimal, ShortStr, Table, Value};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

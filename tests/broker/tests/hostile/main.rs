@@ -1,13 +1,12 @@
 //! Clients that want to harm the server: whatever they send, it does not panic, its memory stays bounded, and it does not
 //! work for ever.
 
-#[cfg(feature = "broker")]
 mod host;
 mod victim;
 
 use std::time::{Duration, Instant};
 
-use amqp_broker::protocol::{Config, Delivered, Ended, Redelivered};
+use amqp_codec::server::{Config, Delivered, Ended, Redelivered};
 use amqp_codec::{
     ShortStr, Table, Value, basic, channel, confirm, connection, content, frame, queue, short,
 };

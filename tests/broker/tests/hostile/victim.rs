@@ -3,10 +3,10 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use amqp_broker::protocol::{
+use amqp_codec::basic::Properties;
+use amqp_codec::server::{
     Batch, Config, Connection, ConsumerId, Ended, Event, Input, Message, Redelivered,
 };
-use amqp_codec::basic::Properties;
 use amqp_codec::{
     Method, MethodFields, ReplyCode, basic, channel, connection, frame, queue, short,
 };

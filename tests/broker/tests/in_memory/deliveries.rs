@@ -1,10 +1,10 @@
 use std::time::{Duration, Instant};
 
-use amqp_broker::protocol::Message;
 use amqp_broker::{Broker, Version};
 use amqp_client::codec::basic::Properties;
 use amqp_client::codec::{Value, queue, short, table};
 use amqp_client::{Binding, Consume, QueueDeclare};
+use amqp_codec::server::Message;
 
 use crate::client::{bodies, connect, consumer, next};
 

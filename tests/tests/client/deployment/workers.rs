@@ -35,7 +35,7 @@ async fn fails(worker: Worker) -> amqp_client::error::Error {
 /// The messages in a queue of the broker in memory, as soon as there are `count`.
 async fn parked(broker: &Broker, count: u64) -> Vec<(String, Table<'static>)> {
     let parked = broker.queue("work.parked").wait_for(count).await.unwrap();
-    let read = |it: &amqp_broker::protocol::Message| {
+    let read = |it: &amqp_codec::server::Message| {
         let properties = it.properties();
         let headers = properties.headers(&Default::default()).unwrap().unwrap();
         (

@@ -12,7 +12,7 @@ async fn the_copies_of_a_transient_message_are_persistent() {
     let (broker, client) = stage().await;
     let (publisher, tea) = (client.publisher(), message("tea").transient());
     publisher.publish("", "work", tea).await.unwrap();
-    let mode = |it: &amqp_broker::protocol::Message| it.properties().delivery_mode;
+    let mode = |it: &amqp_codec::server::Message| it.properties().delivery_mode;
     let stop = async { drop(broker.queue("work.parked").wait_for(1).await) };
     let worker = client.worker("work").retries(0, Duration::ZERO);
     worker.run(|_| ready(Err("no")), stop).await.unwrap();

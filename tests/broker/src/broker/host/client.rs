@@ -2,12 +2,12 @@
 
 use std::fmt::{Debug, Display};
 
+use amqp_codec::server::{ChannelId, Delivered, Message};
 use amqp_codec::{ReplyCode, ShortStr};
 
 use super::super::access::{Access, Right};
 use super::super::refusal::Refusal;
 use super::held::Held;
-use crate::protocol::{ChannelId, Delivered, Message};
 
 /// A client's consumer.
 pub(crate) trait Subscriber: Clone + PartialEq + Debug {

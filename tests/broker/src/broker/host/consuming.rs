@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use amqp_codec::server::{Delivered, Quirk};
 use amqp_codec::{ReplyCode, Value, basic};
 
 use super::super::access::Right;
@@ -11,7 +12,6 @@ use super::consumers::{Consumer, Tag};
 use super::queue::{Got, Queue};
 use super::rules::{Offsets, Turns};
 use super::{Client, Held, Origin, QueueId, Settlement, Subscriber, VirtualHost, replies};
-use crate::protocol::{Delivered, Quirk};
 
 /// The limits that a new consumer of a channel gets; 0 for none.
 #[derive(Debug, Clone, Copy, Default)]

@@ -2,6 +2,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use amqp_codec::server::Message;
 use amqp_codec::{Array, RawTable, ShortStr, Table, Value};
 
 use super::super::refusal::Refusal;
@@ -10,7 +11,6 @@ use super::held::QueueId;
 use super::name::Name;
 use super::settings::DeadLetters;
 use super::value::{plain, type_name};
-use crate::protocol::Message;
 
 /// How much memory a message takes beside its bytes.
 const MESSAGE: usize = 320;

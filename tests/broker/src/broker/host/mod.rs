@@ -34,9 +34,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use amqp_codec::ShortStr;
+use amqp_codec::server::Message;
 
 use super::refusal::Refusal;
-use crate::protocol::Message;
 use arguments::Subject;
 use bindings::Destination;
 pub(crate) use client::{Client, ConnectionId, Origin, Subscriber};

@@ -2,6 +2,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
+use amqp_codec::server::Message;
 use amqp_codec::{ReplyCode, ShortStr, Table};
 
 use super::super::access::Right;
@@ -10,7 +11,6 @@ use super::bindings::Destination;
 use super::letter::Posted;
 use super::queue::Sender;
 use super::{Client, Letter, Name, Origin, QueueId, Subscriber, VirtualHost, replies};
-use crate::protocol::Message;
 
 /// A checked message and the queues that it goes to.
 #[derive(Debug, Clone)]

@@ -1,6 +1,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use amqp_codec::server::Delivered;
 use amqp_codec::{ShortStr, basic};
 
 use super::super::refusal::Refusal;
@@ -8,7 +9,6 @@ use super::client::{Origin, Subscriber};
 use super::held::Held;
 use super::letter::Letter;
 use super::name::{Name, unique_name};
-use crate::protocol::Delivered;
 
 /// The queue name of direct reply-to.
 const PSEUDO_QUEUE: &str = "amq.rabbitmq.reply-to";

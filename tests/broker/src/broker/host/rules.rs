@@ -3,10 +3,11 @@
 use std::fmt::{self, Display};
 use std::str::FromStr;
 
+use amqp_codec::server::Quirk;
+
 use super::deprecated::DeprecatedFeature;
 use super::effective_policy::Series;
 use super::held::Settlement;
-use crate::protocol::Quirk;
 
 /// The broker to behave like. The text form is `4.0`, `4.3`, `lavinmq` or `robustmq`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]

@@ -6,12 +6,12 @@ use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
 use amqp_codec::basic::{Consume, Properties};
+use amqp_codec::server::{ChannelId, Delivered};
 use amqp_codec::{ShortStr, Table, Value, exchange, queue, short, table};
 
 use super::super::access::Access;
 use super::super::pattern::Compiler;
 use super::*;
-use crate::protocol::{ChannelId, Delivered};
 
 /// A consumer that takes messages while it has room.
 #[derive(Debug, Clone)]

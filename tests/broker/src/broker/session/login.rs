@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use amqp_codec::ReplyCode;
+use amqp_codec::server::{ChannelId, Login};
 
 use super::super::faults::ConnectFault;
 use super::super::host::Client;
@@ -10,7 +11,6 @@ use super::super::passwords::{Secret, Validity};
 use super::super::refusal::Refusal;
 use super::super::sync::lock;
 use super::Session;
-use crate::protocol::{ChannelId, Login};
 
 impl Session {
     pub(super) fn login(&mut self, login: &Login) {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use amqp_codec::server::{ChannelId, Message, Publish, PublishId};
 use amqp_codec::{ReplyCode, queue};
 
 use super::super::faults::{Fault, PublishFault};
@@ -9,7 +10,6 @@ use super::super::host::{Client, Route, Sender};
 use super::super::link::Host;
 use super::super::refusal::Refusal;
 use super::{Session, settlement};
-use crate::protocol::{ChannelId, Message, Publish, PublishId};
 
 /// How much memory the messages may take that a connection publishes in transactions and has not committed, in bytes.
 const TRANSACTIONS_MAX: usize = 256 << 20;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use amqp_codec::basic::Consume;
+use amqp_codec::server::Config;
 use amqp_codec::{
     Limits, Method, MethodFields, MethodId, ProtocolHeader, RawFrame, channel, connection, frame,
     short,
@@ -15,7 +16,6 @@ use super::super::access::Users;
 use super::super::faults::{Filter, OnConnect};
 use super::super::queue::Queue;
 use super::*;
-use crate::protocol::Config;
 
 const PIPE: usize = 64;
 const SECOND: Duration = Duration::from_secs(1);

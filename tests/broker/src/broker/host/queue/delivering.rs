@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use amqp_codec::basic;
+use amqp_codec::server::{Delivered, Message};
 
 use super::super::client::{Origin, Subscriber};
 use super::super::consumers::{Holder, Load, Tag};
@@ -12,7 +13,6 @@ use super::super::held::Held;
 use super::super::ready::Taken;
 use super::super::rules::{Limit, Returns, Timeout, Turns};
 use super::{Out, Queue, count};
-use crate::protocol::{Delivered, Message};
 
 /// A message for basic.get-ok.
 #[derive(Debug)]
