@@ -125,7 +125,8 @@ impl Connection<Option<PublishId>> {
     /// - With the broker's error, if a request of the client has caused it. If the error fits
     ///   several requests, those are repeated one at a time, which may cost another connection. For
     ///   five minutes, the same request for a queue or exchange then gets that error without
-    ///   reaching the broker, unless a client deletes its queue.
+    ///   reaching the broker, unless a client deletes its queue. If the broker denies transient
+    ///   queues, that holds for each such queue.
     /// - With 320, if the client has a channel that has transactions, reads a stream or direct
     ///   replies, or has published without confirms since its last reply. Nothing else could tell
     ///   the client what was lost.

@@ -262,6 +262,21 @@ class Neighbours(unittest.TestCase):
         culprit.queue_declare(stream, durable=True)
         self.assertIsNone(culprit.basic_get(stream)[0])
 
+    def test_transient_queues_with_new_names_cost_the_others_one_delivery_at_most(self):
+        channel = tenant("beta")
+        queue = declare(channel, arguments={"x-queue-type": "quorum"})
+        channel.basic_publish("", queue, b"unacked")
+        deliveries = collect(channel, queue)
+        until(lambda: deliveries, channel)
+        for _ in range(25):
+            self.assertRaisesRegex(AMQPConnectionError, "541", declare, tenant(), durable=False, auto_delete=True)
+
+        channel.basic_publish("", queue, b"last")
+        until(lambda: deliveries[-1][1] == b"last", channel)
+        self.assertLessEqual(len(deliveries), 3)
+        declare(channel, durable=False, exclusive=True)
+        channel.queue_declare(queue, passive=True)
+
     def test_the_same_method_of_another_client_is_not_blamed(self):
         queue, done, errors = declare(tenant("beta")), threading.Event(), []
 

@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 use amqp_codec::{Method, ShortStr};
 
 use super::Refusal;
+use crate::error::Closed;
+use crate::error::reason::Reason;
 
 const REMEMBERED_MAX: usize = 256;
 /// After this time the broker gets the request again, in case its cause has been removed.
@@ -20,11 +22,25 @@ pub(super) struct Culprits(VecDeque<Culprit>);
 struct Culprit {
     method: Method<'static>,
     refusal: Refusal,
+    reason: Reason,
     since: Instant,
 }
 
+impl Culprit {
+    /// Whether the broker would close the connection for this request too.
+    fn covers(&self, method: &Method<'static>) -> bool {
+        match (&self.reason, method) {
+            // Such a queue often gets a new name at each start of its program.
+            (Reason::NoTransientQueues, Method::QueueDeclare(declare)) => {
+                !(declare.durable || declare.exclusive || declare.passive)
+            }
+            _ => self.method == *method,
+        }
+    }
+}
+
 impl Culprits {
-    pub(super) fn add(&mut self, mut method: Method<'static>, refusal: Refusal, since: Instant) {
+    pub(super) fn add(&mut self, mut method: Method<'static>, closed: &Closed, since: Instant) {
         // A request without a name, such as tx.commit, is the same for all clients.
         if method.queue_mut().is_none() && method.exchanges_mut().next().is_none() {
             return;
@@ -32,14 +48,15 @@ impl Culprits {
         self.0.truncate(REMEMBERED_MAX - 1);
         self.0.push_front(Culprit {
             method,
-            refusal,
+            refusal: closed.into(),
+            reason: closed.reason.clone(),
             since,
         });
     }
 
-    /// What the broker has lately answered to this very request.
+    /// What the broker has lately answered to such a request.
     pub(super) fn refusal_of(&self, method: &Method<'static>, now: Instant) -> Option<Refusal> {
-        let culprit = self.0.iter().find(|culprit| culprit.method == *method)?;
+        let culprit = self.0.iter().find(|culprit| culprit.covers(method))?;
         (now.saturating_duration_since(culprit.since) < REMEMBERED_FOR)
             .then(|| culprit.refusal.clone())
     }

@@ -33,7 +33,7 @@ impl Connection<Option<PublishId>> {
             match (self.forwarded_request(*request), closed) {
                 (Some((_, method)), Some(closed)) if culprit == Some(*request) => {
                     let method = method.clone();
-                    (self.links.culprits).add(method, (&*closed).into(), self.shared.now);
+                    self.links.culprits.add(method, &closed, self.shared.now);
                 }
                 (Some((_, Method::QueueDelete(delete))), _) => {
                     let queue = delete.queue.clone();
