@@ -9,6 +9,7 @@ use crate::{Refusal, names::Name, socket::Upstream};
 
 /// If the gateway is killed, the broker deletes such a queue after a day without use.
 const EXPIRES_MILLIS: i64 = 86_400_000;
+const TYPE: &str = "x-queue-type";
 const KIND: &str = "x-gateway-kind";
 const EXCLUSIVE: i64 = 1;
 const AUTO_DELETE: i64 = 2;
@@ -33,7 +34,13 @@ impl Temporary {
     pub(crate) fn admit(&self, client: u64, method: &mut Method<'static>) -> Result<(), Refusal> {
         if let Method::QueueDeclare(it) = method
             && (it.exclusive || it.auto_delete)
+            && !it.passive
         {
+            // As on the broker, whatever its default is. Other types have no `if_unused`.
+            if it.arguments.get_str(TYPE).is_some_and(|it| it != "classic") {
+                return Err((ReplyCode::PRECONDITION_FAILED, "the queue must be classic"));
+            }
+            let _ = it.arguments.insert(TYPE, "classic");
             let kind =
                 i64::from(it.exclusive) * EXCLUSIVE + i64::from(it.auto_delete) * AUTO_DELETE;
             // Each kind gets another expiry, so that the broker refuses to declare one as another.

@@ -162,6 +162,49 @@ async fn a_close_is_not_answered_with_ok_alone_if_publishes_were_lost() {
 }
 
 #[tokio::test]
+async fn a_refusal_just_before_a_close_leaves_no_consumer_behind() {
+    let (_broker, _, gateway) = start(SHARED_NAMES).await;
+    let transient = amqp_codec::queue::Declare {
+        queue: short!("transient"),
+        ..Default::default()
+    };
+    let mut first = RawClient::open(gateway.address, "/").await;
+    first.open_channel(1).await;
+    first.send(1, transient.clone()).await;
+    first.expect::<connection::Close>(0).await;
+
+    let mut other = RawClient::open(gateway.address, "/").await;
+    other.open_channel(1).await;
+    other.declare(1, "backlog", Table::EMPTY).await;
+    other.publish(1, "", "backlog", b"a").await;
+    let mut client = RawClient::open(gateway.address, "/").await;
+    client.open_channel(1).await;
+    let consume = basic::Consume {
+        queue: short!("backlog"),
+        ..Default::default()
+    };
+    client.call::<basic::ConsumeOk>(1, consume).await;
+    client.expect_content::<basic::Deliver>(1).await;
+
+    // This time the gateway refuses the queue, while the close of the channel is still unsent.
+    let mut bytes = Vec::new();
+    let close = connection::Close::new(ReplyCode::REPLY_SUCCESS, "");
+    amqp_codec::frame::encode_method(1, &transient, &mut bytes).unwrap();
+    amqp_codec::frame::encode_method(0, &close, &mut bytes).unwrap();
+    client.send_bytes(bytes).await;
+    let refusal: connection::Close = client.expect(0).await;
+    assert_eq!(refusal.reply_code, ReplyCode::INTERNAL_ERROR);
+    drop(client);
+
+    let requeued = async {
+        while ready(&mut other).await == 0 {
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    timeout(DEADLINE, requeued).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_client_is_told_if_there_is_no_broker() {
     let broker = Broker::shared(Version::V4_3).await;
     let gateway = Gateway::start(&format!("amqp://{}/missing", broker.address()), &[]).await;

@@ -44,20 +44,34 @@ async fn python(script: &str, arguments: &[&str]) {
     );
 }
 
-async fn with_pika(cases: &str) {
+async fn with_pika(cases: &str, default_queue_type: &str) {
     let (broker, vhost, gateway) = start(&[]).await;
+    let metadata = format!("#{{default_queue_type => <<\"{default_queue_type}\">>}}");
+    let update = format!("rabbit_vhost:update_metadata(<<\"{vhost}\">>, {metadata}, <<\"test\">>)");
+    assert_eq!(broker.eval(&update).await, "ok");
+
     let ports = [gateway.address, broker.address()].map(|address| address.port().to_string());
     python("tenants.py", &[&ports[0], &ports[1], &vhost, cases]).await;
 }
 
 #[tokio::test]
 async fn tenants_get_what_a_broker_gives_them() {
-    with_pika("Forwarding").await;
+    with_pika("Forwarding", "classic").await;
+}
+
+#[tokio::test]
+async fn temporary_queues_ignore_the_default_queue_type() {
+    with_pika("QuorumByDefault", "quorum").await;
 }
 
 #[tokio::test]
 async fn a_tenant_that_costs_the_connection_costs_the_others_nothing() {
-    with_pika("Neighbours").await;
+    with_pika("Neighbours", "classic").await;
+}
+
+#[tokio::test]
+async fn denied_transient_queues_end_the_connection_once() {
+    with_pika("TransientQueues", "classic").await;
 }
 
 #[test]

@@ -197,6 +197,41 @@ class Forwarding(unittest.TestCase):
         self.assertEqual(replies[0][1], b"answer")
 
 
+class QuorumByDefault(unittest.TestCase):
+    def test_temporary_queues_are_classic_ones(self):
+        channel = tenant()
+        channel.queue_declare("", exclusive=True)
+        queue = declare(channel, auto_delete=True)
+        channel.basic_cancel(channel.basic_consume(queue, print))
+        self.assertIsNone(on_broker(queue))
+
+    def test_temporary_queues_of_other_types_are_refused(self):
+        for kind in ["quorum", "stream"]:
+            for flags in [{"auto_delete": True}, {"exclusive": True}]:
+                self.assertRaisesRegex(ChannelClosedByBroker, "406", declare, tenant(), arguments={"x-queue-type": kind}, **flags)
+        declare(tenant(), auto_delete=True, arguments={"x-queue-type": "classic"})
+
+
+class TransientQueues(unittest.TestCase):
+    def test_new_names_and_deletions_cost_the_others_one_delivery_at_most(self):
+        channel = tenant("beta")
+        queue = declare(channel, arguments={"x-queue-type": "quorum"})
+        channel.basic_publish("", queue, b"unacked")
+        deliveries = collect(channel, queue)
+        until(lambda: deliveries, channel)
+        for _ in range(25):
+            name = uuid.uuid4().hex
+            self.assertRaisesRegex(AMQPConnectionError, "541", tenant().queue_declare, name, auto_delete=True)
+            tenant().queue_delete(name)
+
+        channel.basic_publish("", queue, b"last")
+        until(lambda: deliveries[-1][1] == b"last", channel)
+        self.assertLessEqual(len(deliveries), 3)
+        declare(channel, durable=False, exclusive=True)
+        channel.queue_declare(queue, passive=True)
+        channel.queue_declare(REPLY_TO)
+
+
 class Neighbours(unittest.TestCase):
     def get_from_a_stream(self, channel=None):
         """RabbitMQ closes the connection for this."""
@@ -261,21 +296,6 @@ class Neighbours(unittest.TestCase):
         culprit.queue_delete(stream)
         culprit.queue_declare(stream, durable=True)
         self.assertIsNone(culprit.basic_get(stream)[0])
-
-    def test_transient_queues_with_new_names_cost_the_others_one_delivery_at_most(self):
-        channel = tenant("beta")
-        queue = declare(channel, arguments={"x-queue-type": "quorum"})
-        channel.basic_publish("", queue, b"unacked")
-        deliveries = collect(channel, queue)
-        until(lambda: deliveries, channel)
-        for _ in range(25):
-            self.assertRaisesRegex(AMQPConnectionError, "541", declare, tenant(), durable=False, auto_delete=True)
-
-        channel.basic_publish("", queue, b"last")
-        until(lambda: deliveries[-1][1] == b"last", channel)
-        self.assertLessEqual(len(deliveries), 3)
-        declare(channel, durable=False, exclusive=True)
-        channel.queue_declare(queue, passive=True)
 
     def test_the_same_method_of_another_client_is_not_blamed(self):
         queue, done, errors = declare(tenant("beta")), threading.Event(), []

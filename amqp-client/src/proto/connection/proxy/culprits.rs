@@ -32,7 +32,9 @@ impl Culprit {
         match (&self.reason, method) {
             // Such a queue often gets a new name at each start of its program.
             (Reason::NoTransientQueues, Method::QueueDeclare(declare)) => {
-                !(declare.durable || declare.exclusive || declare.passive)
+                // The broker creates no such queue. A server asks this way for a reply address.
+                let is_reserved = declare.queue.as_bytes().starts_with(b"amq.");
+                !(declare.durable || declare.exclusive || declare.passive || is_reserved)
             }
             _ => self.method == *method,
         }
@@ -63,6 +65,9 @@ impl Culprits {
 
     /// The next queue with this name may be of another type.
     pub(super) fn forget_queue(&mut self, queue: &ShortStr<'static>) {
-        (self.0).retain_mut(|culprit| culprit.method.queue_mut().is_none_or(|it| it != queue));
+        self.0.retain_mut(|culprit| {
+            matches!(culprit.reason, Reason::NoTransientQueues)
+                || culprit.method.queue_mut().is_none_or(|it| it != queue)
+        });
     }
 }

@@ -202,7 +202,7 @@ impl Link {
                 client.fail_with(server::ChannelId::CONNECTION, refusal);
             }
         }
-        self.has_ended |= self.is_closing() || self.upstream.is_none();
+        self.has_ended |= self.upstream.is_none();
         self.requests
             .retain(|request| request.state != State::Unsent);
         self.close();

@@ -75,6 +75,8 @@ impl Connection<Option<PublishId>> {
                 }
                 if let Err(error) = connection.send_requests(link, client.id()) {
                     link.fail(client, error);
+                    // Only the close is left, which fails if the broker's channel has ended.
+                    link.has_ended |= connection.send_requests(link, client.id()).is_err();
                 }
             }
         });
