@@ -36,8 +36,11 @@ pub(crate) fn short() -> Vec<Vec<u8>> {
         LINE.to_vec(),
         b"PROXY TCP6 2001:db8::1 ::ffff:192.0.2.2 65535 5672\r\n".to_vec(),
         b"PROXY UNKNOWN\r\n".to_vec(),
+        b"PROXY UNKNOWN the rest of this line is ignored\r\n".to_vec(),
         unknown_line(107),
         version_2(0x20, 0, b""),
+        version_2(0x20, 0x11, b""),
+        version_2(0x20, 0x11, b"abc"),
         version_2(0x21, 0x11, IPV4_ADDRESSES),
         version_2(0x21, 0x21, &[1; 36]),
         // A protocol header and a heartbeat, which must not be printed.
