@@ -48,6 +48,15 @@ def collect(channel, queue, **options):
     return deliveries
 
 
+def neighbour_with_an_unacked_message():
+    channel = tenant("beta")
+    queue = declare(channel, arguments={"x-queue-type": "quorum"})
+    channel.basic_publish("", queue, b"unacked")
+    deliveries = collect(channel, queue)
+    until(lambda: deliveries, channel)
+    return channel, queue, deliveries
+
+
 def returns_of(channel):
     bodies = []
     channel.add_on_return_callback(lambda *returned: bodies.append(returned[3]))
@@ -214,11 +223,7 @@ class QuorumByDefault(unittest.TestCase):
 
 class TransientQueues(unittest.TestCase):
     def test_new_names_and_deletions_cost_the_others_one_delivery_at_most(self):
-        channel = tenant("beta")
-        queue = declare(channel, arguments={"x-queue-type": "quorum"})
-        channel.basic_publish("", queue, b"unacked")
-        deliveries = collect(channel, queue)
-        until(lambda: deliveries, channel)
+        channel, queue, deliveries = neighbour_with_an_unacked_message()
         for _ in range(25):
             name = uuid.uuid4().hex
             self.assertRaisesRegex(AMQPConnectionError, "541", tenant().queue_declare, name, auto_delete=True)
@@ -281,11 +286,7 @@ class Neighbours(unittest.TestCase):
             self.assertEqual(on_broker(queue), 0)
 
     def test_a_repeated_mistake_costs_the_others_one_delivery(self):
-        channel = tenant("beta")
-        queue = declare(channel, arguments={"x-queue-type": "quorum"})
-        channel.basic_publish("", queue, b"unacked")
-        deliveries = collect(channel, queue)
-        until(lambda: deliveries, channel)
+        channel, _, deliveries = neighbour_with_an_unacked_message()
         stream = declare(tenant(), arguments={"x-queue-type": "stream"})
         for _ in range(25):
             self.assertRaisesRegex(AMQPConnectionError, "540", tenant().basic_get, stream)
