@@ -67,7 +67,8 @@ pub(super) struct Queue<S> {
     /// The place of a message that has not had to wait yet.
     just_arrived: Option<u64>,
     pub(super) consumers: Consumers<S>,
-    /// When a client last used it: declared it, got a message from it, or cancelled a consumer.
+    /// When a client last used it: declared it, got a message from it, or cancelled a consumer. For a
+    /// quorum queue, also the end of a delivery.
     pub(super) used: Instant,
     /// The queue's deadline in the timers of the virtual host.
     pub(super) timer: Option<Instant>,
@@ -245,9 +246,16 @@ impl<S: Subscriber> Queue<S> {
         self.first_expiry = self.ready.next_expiry();
     }
 
+    /// Whether this is a quorum queue that waits for a settlement. To such a queue, a basic.get or a
+    /// cancelled consumer is a consumer for as long as it holds a message.
+    fn has_holders(&self) -> bool {
+        let is_quorum = self.settings.rules.turns != Turns::Classic && !self.is_stream();
+        is_quorum && !self.out.is_empty()
+    }
+
     /// When the queue is deleted because it is not used.
     pub(super) fn expiry(&self) -> Option<Instant> {
-        let is_idle = self.consumers.is_empty() && self.is_available;
+        let is_idle = self.consumers.is_empty() && !self.has_holders() && self.is_available;
         self.used
             .checked_add(self.settings.expires.filter(|_| is_idle)?)
     }

@@ -252,6 +252,30 @@ fn an_unused_queue_expires() {
 }
 
 #[test]
+fn only_a_quorum_queue_lives_while_a_cancelled_consumer_holds_a_message() {
+    for (kind, lives) in [("quorum", true), ("classic", false)] {
+        let mut world = World::new();
+        world.queue(
+            "jobs",
+            table! { "x-queue-type" => kind, "x-expires" => 100 },
+        );
+        assert!(world.put("jobs", "held"));
+        let inbox = Inbox::with_room(1);
+        let id = world.consume("jobs", &inbox, table! {});
+        world.host.cancelled(id, &inbox, world.now);
+        world.pass(1000);
+        assert_eq!(world.host.queue_id(b"jobs").is_some(), lives, "{kind}");
+
+        let held = vec![inbox.first()];
+        world.host.settle(Settlement::Acked, held, world.now);
+        world.pass(99);
+        assert_eq!(world.host.queue_id(b"jobs").is_some(), lives, "{kind}");
+        world.pass(1);
+        assert!(world.host.queue_id(b"jobs").is_none(), "{kind}");
+    }
+}
+
+#[test]
 fn a_retry_counts_its_deaths() {
     let mut world = World::new();
     world.queue(

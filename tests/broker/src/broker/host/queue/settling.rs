@@ -110,6 +110,9 @@ impl<S: Subscriber> Queue<S> {
         now: Instant,
     ) {
         self.consumers.released(holder.number);
+        if self.settings.rules.turns != Turns::Classic {
+            self.used = now;
+        }
         let returns = self.settings.rules.returns;
         if how == Settlement::Acked
             && self.is_stream()
