@@ -1,0 +1,111 @@
+//! `Client` must never do worse than a plain program that protects nothing.
+//!
+//! A *world* is a queue's real properties, how much of them the topology states, a history, an
+//! interface and an event. [`words`] has its parts, and [`families`] says which worlds exist. Each
+//! world is played twice, on the in-memory broker in virtual time: by the program [`with_client`],
+//! and by the [`plain`] one. The test fails for a [`harm`] that is not one of the [`prices`].
+//!
+//! | variable | effect |
+//! |---|---|
+//! | `AMQP_HARM_WORLDS` | `every`, or words such as `batches,stop 4.0,get`. Without it, a fixed sample |
+//! | `AMQP_HARM_REPORT` | a file that gets one line for each world, such as `/dev/stdout` |
+//! | `AMQP_HARM_URL` | a RabbitMQ that plays the worlds of its version, in real time |
+//! | `AMQP_HARM_CTL` | the `rabbitmqctl` of that node, for worlds with `policy` or `read-only` |
+//!
+//! The links are not those of the other simulations, which break at a byte that is chosen before.
+//! These break in the middle of a call, and can lead to a real broker.
+
+#![allow(clippy::unwrap_used, reason = "tests")]
+
+mod families;
+mod harm;
+mod node;
+mod operator;
+mod outcome;
+mod plain;
+mod prices;
+mod process;
+mod queue;
+mod report;
+mod run;
+mod scene;
+mod selection;
+mod verdict;
+mod with_client;
+mod words;
+mod world;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZero;
+use std::sync::Mutex;
+use std::thread;
+
+use self::node::RabbitMq;
+use self::outcome::Outcome;
+use self::report::{Comparison, Report};
+use self::run::{Program, Run};
+use self::selection::Selection;
+use self::world::World;
+
+type Result<T = (), E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
+
+/// Runs on a real broker wait most of the time.
+const REAL_RUNS_AT_ONCE: usize = 16;
+
+#[test]
+fn the_client_does_no_harm() {
+    let selection = Selection::from_environment();
+    let rabbitmq = RabbitMq::from_environment();
+    let mut worlds = selection.worlds();
+    if let Some(rabbitmq) = &rabbitmq {
+        let version = rabbitmq.version().unwrap();
+        worlds.retain(|world| version.starts_with(&format!("{}.", world.version.word())));
+    }
+    assert!(!worlds.is_empty(), "no world is chosen for this broker");
+
+    let report = compare(&worlds, rabbitmq.as_ref());
+    if let Ok(path) = std::env::var("AMQP_HARM_REPORT") {
+        std::fs::write(path, report.lines()).unwrap();
+    }
+    eprintln!("{}", report.summary());
+
+    let mut complaints = report.harmed_worlds();
+    if selection == Selection::Every && rabbitmq.is_none() {
+        complaints.extend(report.unpaid_prices());
+    }
+    assert!(complaints.is_empty(), "\n{}", complaints.join("\n"));
+}
+
+fn compare(worlds: &[World], rabbitmq: Option<&RabbitMq>) -> Report {
+    let programs = [Program::WithClient, Program::Plain];
+    let runs_of = |world: &World| programs.map(|program| Run::new(*world, program));
+    let outcomes = play_all(worlds.iter().flat_map(runs_of).collect(), rabbitmq);
+
+    let comparisons = worlds.iter().map(|world| {
+        let [client, plain] = runs_of(world).map(|run| outcomes[&run].clone());
+        Comparison::new(*world, client, plain)
+    });
+    Report(comparisons.collect())
+}
+
+fn play_all(runs: BTreeSet<Run>, rabbitmq: Option<&RabbitMq>) -> BTreeMap<Run, Outcome> {
+    let threads = match rabbitmq {
+        Some(_) => REAL_RUNS_AT_ONCE,
+        None => thread::available_parallelism().map_or(1, NonZero::get),
+    };
+    let waiting = Mutex::new(runs);
+    let next_run = || waiting.lock().unwrap().pop_first();
+    let outcomes = Mutex::new(BTreeMap::new());
+
+    thread::scope(|scope| {
+        for _ in 0..threads {
+            scope.spawn(|| {
+                while let Some(run) = next_run() {
+                    let outcome = run.play(rabbitmq);
+                    outcomes.lock().unwrap().insert(run, outcome);
+                }
+            });
+        }
+    });
+    outcomes.into_inner().unwrap()
+}

@@ -1,0 +1,167 @@
+//! A world, and what its words mean for the program.
+
+use std::fmt;
+use std::time::Duration;
+
+use crate::words::{
+    Access, DeadLetters, Event, History, Instances, Interface, Kind, Pace, Property, Stated,
+    Version,
+};
+
+pub(crate) const PREFETCH: u16 = 20;
+pub(crate) const BATCH: u16 = 10;
+pub(crate) const BATCH_WAIT: Duration = Duration::from_millis(100);
+/// The event comes in the call for this message.
+pub(crate) const MARKED: u32 = 2;
+
+/// Outlasts the time in which the retries of [`History::Trickling`] come back.
+const BACKLOG: Duration = Duration::from_secs(6);
+const OUTAGE: Duration = Duration::from_secs(30);
+const BETWEEN_CUTS: Duration = Duration::from_secs(6);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct World {
+    pub(crate) version: Version,
+    pub(crate) kind: Kind,
+    pub(crate) property: Property,
+    pub(crate) dead_letters: DeadLetters,
+    pub(crate) stated: Stated,
+    pub(crate) history: History,
+    pub(crate) interface: Interface,
+    pub(crate) event: Event,
+    pub(crate) instances: Instances,
+    pub(crate) pace: Pace,
+    pub(crate) access: Access,
+}
+
+impl World {
+    pub(crate) fn words(self) -> [&'static str; 11] {
+        [
+            self.version.word(),
+            self.kind.word(),
+            self.property.word(),
+            self.dead_letters.word(),
+            self.stated.word(),
+            self.history.word(),
+            self.interface.word(),
+            self.event.word(),
+            self.instances.word(),
+            self.pace.word(),
+            self.access.word(),
+        ]
+    }
+
+    /// How many messages the queue has at the start. They are numbered from 0.
+    pub(crate) fn messages(self) -> u32 {
+        match (self.history, self.property) {
+            (History::Trickling, _) => {
+                let calls = BACKLOG.div_duration_f32(self.usual_call_time()).round() as u32;
+                calls * u32::from(self.concurrency() * self.batch_size())
+            }
+            (_, Property::Delayed) => 200,
+            _ => 50,
+        }
+    }
+
+    pub(crate) fn concurrency(self) -> u16 {
+        match (self.interface, self.property) {
+            (_, Property::SingleActive) => 1,
+            (Interface::Worker, _) => PREFETCH,
+            _ => 1,
+        }
+    }
+
+    pub(crate) fn batch_size(self) -> u16 {
+        match self.interface {
+            Interface::Batches => BATCH,
+            _ => 1,
+        }
+    }
+
+    pub(crate) fn listings(self) -> u32 {
+        match (self.interface, self.event) {
+            (Interface::Listing, Event::Often) => 22,
+            (Interface::Listing | Interface::ListAndRead, _) => 1,
+            _ => 0,
+        }
+    }
+
+    pub(crate) fn rejects(self, id: u32) -> bool {
+        self.dead_letters == DeadLetters::ByKey && id % 10 == 7
+    }
+
+    /// Whether no program can handle this message, so that its loss is no harm.
+    pub(crate) fn is_poison(self, id: u32) -> bool {
+        matches!(self.event, Event::Crash | Event::BadMessage) && id == MARKED
+    }
+
+    pub(crate) fn call_time(self, ids: &[u32]) -> Duration {
+        match self.event {
+            Event::AllSlow => Duration::from_secs(5),
+            Event::SlowCall | Event::Replaced if ids.contains(&0) => Duration::from_secs(3),
+            Event::LongJob if ids.contains(&0) => Duration::from_secs(20),
+            _ => self.usual_call_time(),
+        }
+    }
+
+    fn usual_call_time(self) -> Duration {
+        match self.pace {
+            Pace::Slow => Duration::from_millis(300),
+            Pace::Quick => Duration::from_millis(20),
+        }
+    }
+
+    /// For how long after the start the handler's database is down.
+    pub(crate) fn outage(self) -> Duration {
+        match self.event {
+            Event::Outage | Event::Outage2Cuts | Event::Outage4Cuts => OUTAGE,
+            _ => Duration::ZERO,
+        }
+    }
+
+    /// The times after the start at which the program loses its connections in an outage.
+    pub(crate) fn outage_cuts(self) -> impl Iterator<Item = Duration> {
+        let cuts = match self.event {
+            Event::Outage2Cuts => 2,
+            Event::Outage4Cuts => 4,
+            _ => 0,
+        };
+        (1..=cuts).map(|number| BETWEEN_CUTS * number)
+    }
+}
+
+impl fmt::Display for World {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut words = self.words().to_vec();
+        words.retain(|word| *word != Access::Full.word());
+        f.write_str(&words.join(","))
+    }
+}
+
+impl Property {
+    /// The delivery limit that the property sets, if that is lower than RabbitMQ's default.
+    pub(crate) fn low_limit(self) -> Option<u32> {
+        match self {
+            Self::Limit0 => Some(0),
+            Self::Limit1 => Some(1),
+            Self::Limit2 => Some(2),
+            Self::Limit5 => Some(5),
+            _ => None,
+        }
+    }
+}
+
+impl History {
+    /// How often the first messages have failed, in this queue or in the one before.
+    pub(crate) fn failures(self) -> u32 {
+        match self {
+            Self::Fresh => 0,
+            Self::Lost1 => 1,
+            Self::Lost3 | Self::Rejected3 | Self::Trickling => 3,
+            Self::Lost5 => 5,
+            Self::Lost12 => 12,
+            Self::Lost20 => 20,
+            Self::DeadLettered => 21,
+        }
+    }
+}
