@@ -22,12 +22,3 @@ fn fails_with(seed: u64, complaints: &[&str]) {
 fn fire_and_forget_goes_on_after_a_binding_was_not_restored() {
     fails_with(900_050, &["before its binding"]);
 }
-
-/// The spare connection closes with the main one. The client sends `MessagesLost`.
-#[test]
-fn the_close_of_the_spare_connection_takes_messages_to_their_delivery_limit() {
-    fails_with(
-        905_411,
-        &["has reached its delivery limit by the client's own act"],
-    );
-}

@@ -119,6 +119,12 @@ fn a_commit_on_a_closing_connection_does_not_spin() {
     run_seed(SERVICES, 905_040, "commit on a closing connection");
 }
 
+/// In this seed the main connection is lost while a consumer on the spare one has unread messages.
+#[test]
+fn the_close_of_the_spare_connection_takes_no_message_to_its_delivery_limit() {
+    run_seed(SERVICES, 905_411, "trap");
+}
+
 /// In this seed an outage outlasts the `x-expires` of a queue that has a subscription.
 #[test]
 fn an_expiring_queue_in_use_comes_back() {

@@ -9,11 +9,13 @@ use amqp_codec::{MethodId, ShortStr};
 
 use super::acks::Acks;
 use super::delivery::{Delivery, Received};
-use super::ending;
+use super::delivery_limit::{DeliveryLimit, Occasion, Way};
 use super::feed::{Feed, Inlet, Source};
+use super::life::{Cause, Trigger};
 use super::state::ConsumeState;
 use super::stream::IsStream;
 use super::stream::position::Track;
+use super::{ending, give_back};
 use crate::api::{Channel, Consume};
 use crate::client::session::pool::{GetCall, GetChannel, Pool};
 use crate::error::{Error, ErrorKind, UsageError};
@@ -64,7 +66,15 @@ pub(in crate::client) async fn get(
         };
         let source: Arc<Source> = Source::new(&feed, inlet, Track::default());
         feed.change(|life| life.window.hold(source.key));
-        hold_until_settled(shared, share, source.clone());
+        // The application may take the body before it drops the delivery, so the copy is made now.
+        let limit = DeliveryLimit {
+            facts: shared.topology.facts(source.queue()),
+            broker,
+        };
+        if limit.way(Occasion::Failed, (&*got.delivery).into()) == Way::Copy {
+            source.save_later(&got.delivery);
+        }
+        hold_until_settled(shared.clone(), share, source.clone(), limit);
         let received = Received::new(shared.clone(), source, got.delivery, IsStream::No);
         Delivery::new(received)
     }))
@@ -83,10 +93,20 @@ fn keep_open(shared: &ConsumeState, share: Share, channel: Channel) {
     });
 }
 
-fn hold_until_settled(shared: &ConsumeState, share: Share, source: Arc<Source>) {
+/// Saves the message if the application drops it at its last delivery.
+fn hold_until_settled(
+    shared: Arc<ConsumeState>,
+    share: Share,
+    source: Arc<Source>,
+    limit: DeliveryLimit,
+) {
     let open = shared.open_consumers.subscribe();
-    shared.connections.runtime.spawn(async move {
+    shared.connections.runtime.clone().spawn(async move {
         source.drained().await;
+        if source.feed.change(|life| life.window.close(source.key)) > 0 {
+            give_back::save_waiting(&shared, &source, &limit).await;
+            source.feed.advance(Trigger::Stop(Cause::Dropped));
+        }
         drop(share);
         drop(open);
     });

@@ -5,12 +5,15 @@
 //! can arrive above the limit of its new queue. The client *saves* such a message instead: it
 //! publishes a copy to the end of the queue, and acks the original after the confirm.
 
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use amqp_codec::{MethodId, ShortStr};
 use tokio::time::timeout;
 
-use super::delivery_limit::DeliveryLimit;
+use super::delivery_limit::{DeliveryLimit, Occasion, Way};
+use super::entrance::Entrance;
 use super::feed::{Source, Unsaved};
 use super::state::ConsumeState;
 use super::stream;
@@ -18,18 +21,10 @@ use crate::api::Consumer;
 use crate::client::broker_errors::ErrorClass;
 use crate::client::session::connections::Route;
 use crate::client::session::pool::Pool;
+use crate::client::topology::facts::Fact;
 use crate::declare::QueueType;
 use crate::error::{Chain, Error, OneLine};
 use crate::proto;
-
-/// Whether a message needs a copy in place of a requeue, and can have one.
-pub(super) fn needs_saving(
-    source: &Source,
-    message: &proto::Delivery,
-    limit: &DeliveryLimit,
-) -> bool {
-    limit.drops_at_requeue(message) && !message.is_too_large() && !source.is_revoked()
-}
 
 /// Requeues or saves the unread messages of a consumer that has ended.
 pub(super) async fn unread(
@@ -38,13 +33,53 @@ pub(super) async fn unread(
     consumer: &Consumer,
     limit: &DeliveryLimit,
 ) {
-    if source.needs_acks() {
-        for message in consumer.take_unread(|message| needs_saving(source, message, limit)) {
+    if source.needs_acks() && !source.is_revoked() {
+        let needs_copy =
+            |message: &proto::Delivery| limit.way(Occasion::Unhandled, message.into()) == Way::Copy;
+        for message in consumer.take_unread(needs_copy) {
             source.save_later(&message);
         }
     }
     consumer.give_back();
     save_waiting(shared, source, limit).await;
+}
+
+/// Makes the first unread message of a cancelled consumer the only one that a crash can count
+/// against. The subscription keeps it, so that it cannot go from consumer to consumer. Others that
+/// cannot go back stay too, and the application gets those first that are nearest to the limit.
+pub(super) async fn behind_suspect(
+    shared: &ConsumeState,
+    source: &Source,
+    consumer: &Consumer,
+    limit: &DeliveryLimit,
+) {
+    let way = |message: &proto::Delivery| limit.way(Occasion::Isolation, message.into());
+    let mut is_first = true;
+    let mut kept = consumer
+        .take_unread(|message| std::mem::take(&mut is_first) || way(message) != Way::Requeue);
+    consumer.give_back();
+
+    kept.sort_by_key(|message| Reverse(message.delivery_count()));
+    let mut endangered = VecDeque::new();
+    for (index, message) in kept.iter_mut().enumerate().rev() {
+        if index > 0 && way(message) == Way::Copy {
+            endangered.push_front(Unsaved::new(message, source.queue()));
+        }
+        consumer.put_back(message);
+    }
+    if endangered.is_empty() {
+        return;
+    }
+
+    let tag = |message: &Unsaved| message.original.tag().number();
+    let mut saved = BTreeSet::from_iter(endangered.iter().map(tag));
+    save(shared, source.queue(), &mut endangered, limit).await;
+    for unsaved in &endangered {
+        saved.remove(&tag(unsaved));
+    }
+    for mut message in consumer.take_unread(|message| saved.contains(&message.tag().number())) {
+        message.disarm();
+    }
 }
 
 /// Saves the messages that [wait for it](Source::save_later). Returns whether there were any.
@@ -53,62 +88,68 @@ pub(super) async fn save_waiting(
     source: &Source,
     limit: &DeliveryLimit,
 ) -> bool {
-    let messages = source.take_unsaved();
-    let has_any = !messages.is_empty();
-    if has_any {
-        // The box keeps the future of each consumer small.
-        Box::pin(save_or_requeue(shared, source.queue(), messages, limit)).await;
+    let mut messages = source.take_unsaved();
+    if messages.is_empty() {
+        return false;
     }
-    has_any
-}
+    // The box keeps the future of each consumer small.
+    let saving = Box::pin(save(shared, source.queue(), &mut messages, limit)).await;
 
-async fn save_or_requeue(
-    shared: &ConsumeState,
-    queue: &ShortStr<'static>,
-    messages: Vec<Unsaved>,
-    limit: &DeliveryLimit,
-) {
-    let mut messages = Vec::from_iter(messages.into_iter().map(Some));
-    let saving = save(shared, queue, &mut messages, limit).await;
-
-    let mut lost = 0;
-    for message in messages.into_iter().flatten() {
-        // This is harmless if the queue has a higher limit than the client knows.
-        let _ = message.original.requeue();
-        lost += 1;
+    // This is harmless if the queue has a higher limit than the client knows. A message from a get
+    // has to count as failed, or a bad one would stay at the head of its queue for ever.
+    for message in &messages {
+        let _ = match source.consumer {
+            Some(_) => message.original.requeue(),
+            None => message.original.requeue_as_failed(),
+        };
     }
-    if saving == Saving::Tried && lost > 0 {
-        shared.report_loss(queue, limit.facts.delivery_limit.map(|_| lost));
+    if saving == Saving::Tried && !messages.is_empty() {
+        let count = limit.facts.delivery_limit.map(|_| messages.len() as u64);
+        shared.report_loss(source.queue(), count);
     }
+    true
 }
 
 /// Takes each message that it has saved out of `messages`.
 pub(super) async fn save(
     shared: &ConsumeState,
     queue: &ShortStr<'static>,
-    messages: &mut [Option<Unsaved>],
+    messages: &mut VecDeque<Unsaved>,
     limit: &DeliveryLimit,
 ) -> Saving {
+    // The other half of the deadline is for the acks and the close.
+    let time = shared.options.close_deadline() / 2;
+    let total = messages.len();
     let attempt = async {
-        if !limit.is_stated() && cannot_drop(shared, queue).await {
+        if limit.facts.counts_deliveries != Fact::Yes && cannot_drop(shared, queue).await {
             return Ok(Saving::Needless);
         }
-        publish_copies(shared, queue, messages).await?;
+        let copies = messages.iter().map(|message| &message.copy);
+        if Entrance::is_needed(copies, limit) {
+            let keep_keys = async {
+                let entrance = Entrance::open(shared, queue).await?;
+                publish_copies(shared, Some(&entrance), messages).await
+            };
+            // After any failure, a copy without its keys is better than none.
+            let _ = timeout(time / 2, keep_keys).await;
+        }
+        if !messages.is_empty() {
+            publish_copies(shared, None, messages).await?;
+        }
         Ok::<_, Error>(Saving::Tried)
     };
-    // The other half of the deadline is for the acks and the close.
-    let error = match timeout(shared.options.close_deadline() / 2, attempt).await {
+    let error = match timeout(time, attempt).await {
         Ok(Ok(Saving::Needless)) => return Saving::Needless,
         Ok(Err(error)) => Some(error),
         Ok(Ok(Saving::Tried)) | Err(_) => None,
     };
     tracing::warn!(
         queue = %OneLine(queue),
-        messages = messages.len(),
-        saved = messages.iter().filter(|message| message.is_none()).count(),
+        messages = total,
+        saved = total - messages.len(),
         error = error.as_ref().map(|error| tracing::field::display(Chain(error))),
-        "messages are at the delivery limit of their queue, so copies go to its end: if the queue \
-         has a higher limit or a dead-letter exchange, state that in the topology"
+        "messages may reach the delivery limit of their queue, so copies go to its end: if the \
+         queue has a higher limit or a dead-letter exchange, state that in the topology"
     );
     Saving::Tried
 }
@@ -134,11 +175,11 @@ async fn cannot_drop(shared: &ConsumeState, queue: &ShortStr<'static>) -> bool {
     }
 }
 
-/// Acks each message whose copy is confirmed, and takes it out of `messages`.
+/// Acks each message whose copy is confirmed, and takes it out of `messages`. Is cancel safe.
 async fn publish_copies(
     shared: &ConsumeState,
-    queue: &ShortStr<'static>,
-    messages: &mut [Option<Unsaved>],
+    entrance: Option<&Entrance>,
+    messages: &mut VecDeque<Unsaved>,
 ) -> Result<(), Error> {
     // During an alarm, a publish would block the connection of the consumers.
     let open = |pool: Arc<Pool>| async move { pool.channel().await?.confirm_select().await };
@@ -148,18 +189,25 @@ async fn publish_copies(
         .await?;
 
     let mut confirms = Vec::new();
-    for message in messages.iter().flatten() {
-        confirms.push(channel.publish("", queue, message.copy.clone()).await);
+    for message in &*messages {
+        let copy = message.copy.through(entrance.map(Entrance::name));
+        confirms.push(
+            channel
+                .publish(copy.exchange, copy.routing_key, copy.message)
+                .await,
+        );
     }
     let mut result = Ok(());
-    for (message, confirm) in messages.iter_mut().zip(confirms) {
+    let mut failed = 0;
+    for confirm in confirms {
         let outcome = match confirm {
             Ok(confirm) => confirm.await.into_result(),
             Err(unsent) => Err(unsent.into()),
         };
-        if let Some(saved) = message.take_if(|_| outcome.is_ok()) {
+        match outcome.is_ok() {
             // If the channel has ended, the queue has dropped the original, or has both.
-            let _ = saved.original.ack();
+            true => _ = messages.remove(failed).map(|saved| saved.original.ack()),
+            false => failed += 1,
         }
         result = result.and(outcome);
     }
@@ -176,18 +224,24 @@ pub(super) fn report(shared: &ConsumeState, source: &Source, count: u64, limit: 
              use a lower prefetch, or Client::get"
         );
     }
-    report_if_dropped(shared, source, count, limit);
+    report_if_dropped(shared, source, count, None, limit);
 }
 
-/// Reports a loss if a message with this count has gone back, and that was one failure too many.
+/// Reports a loss if a message with this count has gone back, that was one failure too many, and
+/// the topology shows no queue that gets the dead letter.
 pub(super) fn report_if_dropped(
     shared: &ConsumeState,
     source: &Source,
     count: u64,
+    routing_key: Option<ShortStr<'static>>,
     limit: &DeliveryLimit,
 ) {
-    let has_failed = source.broker.counts_requeues || source.channel.close_reason().is_some();
-    if has_failed && limit.is_last_delivery(count) {
+    if source.counts_returns()
+        && limit.is_last_delivery(count)
+        && !shared
+            .topology
+            .keeps_dead_letter(source.queue(), routing_key)
+    {
         shared.report_loss(source.queue(), None);
     }
 }

@@ -32,6 +32,7 @@ use tokio::time::Instant;
 
 use super::acks::Acks;
 use super::delivery_limit::{Counts, DeliveryLimit};
+use crate::client::topology::facts::Fact;
 use crate::proto::DeliveryTag;
 
 /// A threshold, not a wait. A reader that acks later gains little from a higher prefetch, and could
@@ -103,23 +104,16 @@ pub(super) struct Guard {
     highest_count: u64,
     /// The failures that the guard's own requeues have added to the messages.
     excused: u64,
-    /// Why no count makes a message a suspect.
-    explanation: Option<Explanation>,
+    /// The count of the last suspect that was isolated, since the last interruption.
+    isolated_count: u64,
+    /// Whether the application requeues messages in a way that counts, which explains all counts.
+    has_requeued: bool,
     /// The suspects that a worker is handling, each with the end of its probation, earliest first.
     on_probation: VecDeque<(DeliveryTag, Instant)>,
     /// How many suspects the process has survived.
     survived: usize,
     /// The message that a worker is handling alone.
     alone: Option<DeliveryTag>,
-}
-
-/// A cause of counts, other than crashes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Explanation {
-    /// The application requeues messages in a way that counts.
-    Requeues,
-    /// The queue counts nothing, so the header comes from a publisher.
-    ClassicQueue,
 }
 
 impl Guard {
@@ -159,6 +153,10 @@ impl Guard {
         self.highest_count
     }
 
+    pub(super) fn isolated_count(&self) -> u64 {
+        self.isolated_count
+    }
+
     /// When to call [`handle_timeout`](Self::handle_timeout).
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         self.on_probation.front().map(|(_, end)| *end)
@@ -175,7 +173,8 @@ impl Guard {
         if self.state == State::Off
             && limit.is_known_to_count_requeues()
             && is_worthwhile
-            && !limit.facts.single_active
+            && limit.survives_failure(0)
+            && limit.facts.single_active != Fact::Yes
         {
             self.state = State::Precaution(1);
         }
@@ -189,9 +188,7 @@ impl Guard {
     pub(super) fn consumer_ended(&mut self, highest_count: Option<u64>, limit: &DeliveryLimit) {
         // The handler of that message may never return.
         self.alone = None;
-        // The next consumer may find a queue of another type.
-        self.explanation
-            .take_if(|explanation| *explanation == Explanation::ClassicQueue);
+        self.isolated_count = 0;
         if highest_count.is_some_and(|count| limit.is_near(count)) {
             self.found_danger();
         }
@@ -202,10 +199,11 @@ impl Guard {
         self.state = State::Low(1);
     }
 
-    /// The broker has said that the queue is a classic one.
-    pub(super) fn found_classic_queue(&mut self) {
+    /// The last isolation was called off.
+    pub(super) fn found_no_danger(&mut self) {
         self.state = State::Off;
-        self.explanation.get_or_insert(Explanation::ClassicQueue);
+        self.excused = 0;
+        self.isolated_count = 0;
     }
 
     /// The reader needs more deliveries than a consumer with this prefetch limit gets.
@@ -236,7 +234,7 @@ impl Guard {
     ) -> Decision {
         let count = message.counts.own;
         self.highest_count = self.highest_count.max(message.counts.total);
-        if self.explanation.is_some() || !limit.is_suspect(count) {
+        if self.has_requeued || !limit.is_suspect(count) {
             return Decision::HandOut(Treatment::Ordinary);
         }
 
@@ -247,11 +245,14 @@ impl Guard {
             self.acks == Acks::InBatches && limit.is_near(count) && !affords_isolation;
         let goes_alone =
             self.acks.come_unasked() && (must_stay_low || limit.goes_alone(count, self.excused));
-        // The prefetch of a guarded consumer may have grown. A reader that collects messages needs that.
-        let needs_isolation = (affords_isolation && (!message.is_guarded || goes_alone))
+        // The prefetch of a guarded consumer may have grown. A reader that collects messages needs
+        // that. Old retries can come one by one, with a count that the process has survived.
+        let is_news = !message.is_guarded && count > self.isolated_count;
+        let needs_isolation = (affords_isolation && (is_news || goes_alone))
             || (limit.calls_for_rescue(count) && !message.joins_others);
         if needs_isolation && message.can_isolate {
             self.found_danger();
+            self.isolated_count = count;
             self.excused = limit.broker.counts_requeues.into();
             return Decision::Isolate;
         }
@@ -264,7 +265,7 @@ impl Guard {
         self.on_probation.push_back((message.tag, now + PROBATION));
         self.alone = goes_alone.then_some(message.tag);
         Decision::HandOut(match goes_alone {
-            true if limit.calls_for_rescue(count) => Treatment::Park,
+            true if limit.calls_for_parking(count) => Treatment::Park,
             true => Treatment::Alone,
             false if self.admits_more() => Treatment::Ordinary,
             false => Treatment::EndsBatch,
@@ -288,7 +289,7 @@ impl Guard {
 
     /// The application has requeued a message in a way that counts as a failed delivery.
     pub(super) fn requeued_as_failed(&mut self) {
-        self.explanation = Some(Explanation::Requeues);
+        self.has_requeued = true;
     }
 
     /// The reader has settled or dropped a redelivery, or its handler has returned.
@@ -311,3 +312,6 @@ impl Guard {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

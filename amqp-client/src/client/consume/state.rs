@@ -7,7 +7,9 @@ use amqp_codec::{MethodId, ShortStr};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::feed::Feed;
 use super::feeds::Feeds;
+use super::replacement;
 use crate::boxed::SyncBoxed;
 use crate::client::broker_errors::{ErrorClass, may_have_caused};
 use crate::client::event::ClientEvent;
@@ -78,6 +80,11 @@ impl ConsumeState {
             };
             self.read_queue(reading, ask).await
         })
+    }
+
+    /// Whether the consumer of a subscription can be replaced at all.
+    pub(super) fn can_replace(&self, feed: &Feed) -> bool {
+        replacement::is_possible(&feed.consume, feed.facts(self.topology.facts(feed.queue())))
     }
 
     /// Whether this call may be the reason why the broker has closed the connection.

@@ -71,7 +71,7 @@ use crate::error::{Error, OneLine};
 /// go on in these cases, so set a limit yourself:
 ///
 /// - The queue has a single active consumer.
-/// - The consumer is exclusive, and its queue is auto-delete or not in the topology.
+/// - The consumer is exclusive, and the topology does not rule out that its queue is auto-delete.
 /// - The broker is not RabbitMQ 4.3 or later, and the topology does not declare the queue as
 ///   classic.
 ///
@@ -156,16 +156,17 @@ impl Subscription {
     ///
     /// # Errors
     /// The consumer is [exclusive](Consume::exclusive), and the client's topology does not rule out that the queue is
-    /// auto-delete. The broker would delete such a queue between the two consumers.
+    /// auto-delete. The broker would delete such a queue between the two consumers. A passive topology rules that out
+    /// only for a quorum queue or a stream.
     pub fn set_prefetch(&self, deliveries: u16) -> Result<(), Error> {
         let Reader { client, feed } = &self.reader;
         if feed.consume.method.no_ack {
             return Ok(());
         }
-        if !owner::can_change_prefetch(client, feed) {
+        if !client.can_replace(feed) {
             return Err(Error::other(
-                "the prefetch of an exclusive consumer can change only if its queue is in the client's topology, \
-                 and is not auto-delete",
+                "the prefetch of an exclusive consumer can change only if the client's topology declares its \
+                 queue, and that is not auto-delete",
             ));
         }
         feed.note(PrefetchEvent::Requested(deliveries));

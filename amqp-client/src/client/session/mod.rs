@@ -7,4 +7,5 @@ pub(super) mod low_disk;
 pub(super) mod mistakes;
 pub(super) mod pool;
 pub(super) mod quarantine;
+mod retirement;
 pub(super) mod watched;

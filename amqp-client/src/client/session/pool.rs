@@ -32,6 +32,7 @@ pub(in crate::client) use self::publishing::{FAULT_REPORT_TIME, PublishChannel};
 use self::shared::SharedChannels;
 use super::lazy::Opening;
 use super::low_disk::LowDisk;
+use super::retirement::Retirement;
 use crate::api::{Channel, Connection, OpeningChannel};
 use crate::declare::{QueueDeclare, QueueInfo};
 use crate::error::{Error, UsageError};
@@ -55,6 +56,7 @@ pub(in crate::client) struct Pool {
     /// The number of quarantined messages that were sent on this connection and have no answer.
     pub(in crate::client) suspects: AtomicUsize,
     pub(in crate::client) low_disk: Arc<LowDisk>,
+    pub(in crate::client) retirement: Retirement,
     was_used: AtomicBool,
     silent_at: Mutex<Option<Instant>>,
     /// How long a caller waits for a free channel: the deadline of a call.
@@ -109,6 +111,7 @@ impl Pool {
             stalled: Notify::new(),
             suspects: AtomicUsize::new(0),
             low_disk: Arc::default(),
+            retirement: Retirement::default(),
             was_used: AtomicBool::new(false),
             silent_at: Mutex::new(None),
             max_wait,

@@ -11,17 +11,16 @@
 //! Each call waits in its own task, so no message changes its place. The call that has waited
 //! longest is the *probe*. One that runs into the time limit leaves that role to the next call.
 //!
-//! The broker can take the waiting messages back, as at its consumer timeout. Their calls then
-//! leave, and the subscription gets a new consumer only when all have left. A queue that counts
-//! each such return would drop the messages in the end. So a call whose message has a count stays,
-//! which keeps the worker without a consumer until the outage is over.
+//! The broker can take the waiting messages back, as at a lost connection, and their calls then
+//! leave. A quorum queue counts that against each message, but may expire without a consumer. So
+//! there the next consumer holds only one message, which is saved if its count gets too high.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::failure::{Blame, Failed, excerpt};
 use super::obstacles::{Obstacle, Obstacles};
@@ -103,15 +102,25 @@ impl Outage {
         messages: &[impl AsRef<Delivery>],
         call: impl Fn() -> F,
     ) -> Called {
-        let any =
-            |holds: fn(&Delivery) -> bool| messages.iter().any(|message| holds(message.as_ref()));
+        let can_probe = || {
+            messages
+                .iter()
+                .any(|message| message.as_ref().is_outstanding())
+        };
+        for message in messages {
+            message.as_ref().save_in_outage().await;
+        }
         loop {
-            let pause = (messages.first()).and_then(|first| first.as_ref().pause_subscription());
             let turn = self.turn.lock().await;
-            let can_probe = || any(Delivery::is_outstanding) || any(Delivery::must_not_come_again);
             while let Some(NextProbe { due, last_failure }) = self.next_probe() {
-                if can_probe() {
-                    let _ = timeout_at(due, self.stop.stopped()).await;
+                if let Some(first) = messages.first().filter(|_| can_probe()) {
+                    first.as_ref().note_outage();
+                    tokio::select! {
+                        biased;
+                        () = self.stop.stopped() => {}
+                        () = sleep_until(due) => {}
+                        () = first.as_ref().taken_back(), if first.as_ref().is_outstanding() => {}
+                    }
                 }
                 if self.stop.has_come().await {
                     return Called::Stopped(last_failure);
@@ -131,9 +140,9 @@ impl Outage {
                     }
                 }
             }
-            drop((turn, pause));
+            drop(turn);
 
-            if !any(Delivery::is_outstanding) {
+            if !can_probe() {
                 return Called::Gone;
             }
             if let Some(result) = self.unless_unavailable(call().await) {

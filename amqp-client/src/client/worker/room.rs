@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::api::{Channel, Delivery};
 use crate::client::backoff::{Backoff, pause};
-use crate::client::topology::description::QueueFacts;
+use crate::client::topology::facts::{Fact, QueueFacts};
 use crate::declare::{QueueDeclare, QueueType};
 use crate::error::Error;
 
@@ -22,7 +22,7 @@ pub(super) struct Room {
 impl Room {
     /// Returns `None` if the queue has no known limit, or refuses what does not fit.
     pub(super) fn of(facts: QueueFacts) -> Option<Room> {
-        (facts.is_limited() && !facts.rejects_publish).then_some(Room {
+        (facts.is_limited() && facts.rejects_publish != Fact::Yes).then_some(Room {
             facts,
             added: (0, 0),
         })

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use amqp_broker::{Broker, Version};
+use amqp_broker::{Broker, Builder, Version};
 use amqp_client::codec::ReplyCode;
 use amqp_client::prelude::*;
 use amqp_client::{Channel, Connection};
@@ -49,7 +49,11 @@ pub(super) struct Backlog {
 
 impl Backlog {
     pub(super) async fn new(version: Version, declare: QueueDeclare) -> Self {
-        let broker = Arc::new(Broker::builder().version(version).start().await.unwrap());
+        Backlog::on(Broker::builder().version(version), declare).await
+    }
+
+    pub(super) async fn on(broker: Builder, declare: QueueDeclare) -> Self {
+        let broker = Arc::new(broker.start().await.unwrap());
         let (near, far) = tokio::io::duplex(1 << 16);
         broker.serve(far);
         let operator = Connection::open_over(near, ConnectOptions::new()).await;

@@ -2,6 +2,7 @@
 //! ordinary program.
 
 mod backlog;
+mod copies;
 mod crashes;
 mod giving_back;
 mod ordinary;

@@ -281,8 +281,11 @@ async fn an_exclusive_consumer_changes_its_prefetch_only_if_its_queue_stays() {
     let subscription = client.consume(consume).await.unwrap();
     let error = subscription.set_prefetch(2).unwrap_err();
     assert!(format!("{error:#}").contains("topology"), "{error:#}");
-    let work = QueueDeclare::new("work").queue_type(Classic);
-    let topology = Topology::new().queue(work).passive();
+    let work = QueueDeclare::new("work").durable().queue_type(Classic);
+    let topology = Topology::new().queue(work);
+    // The broker checks no property of a passive declaration.
+    client.declare(topology.clone().passive()).await.unwrap();
+    subscription.set_prefetch(2).unwrap_err();
     client.declare(topology).await.unwrap();
     subscription.set_prefetch(2).unwrap();
     until("the second consumer", || queue.unacked() == 1 + 2).await;

@@ -244,7 +244,8 @@ async fn lost_connections_in_an_outage_cost_no_message() {
             assert_eq!(database.distinct_rows(), Vec::from_iter(0..5), "{row}");
             assert_nothing_has_failed(&stage.client, &database);
             assert!(stage.ready("work.dead").is_empty(), "{row}");
-            assert!(stage.client.metrics().redelivered <= 10, "{row}");
+            // The one message that keeps the queue alive comes again after each cut.
+            assert!(stage.client.metrics().redelivered <= 50 + 10, "{row}");
         }
     }
 }

@@ -193,6 +193,35 @@ async fn a_consumer_that_gets_no_answer_moves_to_the_spare_connection() {
     until("the consumer", || client.health().is_ready()).await;
 }
 
+/// The close of a connection would count against the delivery limit of its unread messages.
+#[tokio::test(start_paused = true)]
+async fn a_consumer_on_the_spare_connection_ends_before_that_follows_the_main_one() {
+    let (client, mut peer, mut servers) = connected().await;
+    let subscribing = client.consume(Consume::new("work").tag("reader"));
+    let (_subscription, _) = tokio::join!(subscribing, accept_consumer(&mut peer));
+    drop(peer);
+    let mut main = servers.accept().await;
+    let _unanswered = next_method::<basic::Consume>(&mut main).await.unwrap();
+    let mut spare = servers.accept().await;
+    let channel = accept_consumer(&mut spare).await;
+    let properties = basic::Properties::default();
+    spare
+        .send_deliver(channel, "reader", 1, &properties, b"tea")
+        .await;
+    until("the consumer", || client.health().is_ready()).await;
+
+    drop(main);
+    let (_, cancel) = next_method::<basic::Cancel>(&mut spare).await.unwrap();
+    let consumer_tag = cancel.consumer_tag;
+    spare.send(channel, basic::CancelOk { consumer_tag }).await;
+    let (_, nack) = next_method::<basic::Nack>(&mut spare).await.unwrap();
+    assert!(nack.requeue);
+    spare
+        .reply::<channel::Flow>(channel, channel::FlowOk { active: true })
+        .await;
+    next_method::<connection::Close>(&mut spare).await.unwrap();
+}
+
 /// As a classic queue on a killed node does. No broker forces these pauses. They are a known fault,
 /// and this test expects the present result.
 #[tokio::test(start_paused = true)]

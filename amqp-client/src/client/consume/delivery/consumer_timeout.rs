@@ -5,14 +5,10 @@
 
 use std::time::Duration;
 
-use amqp_codec::ReplyCode;
-use tokio::time::timeout;
-
 use super::{Delivery, Verdict};
-use crate::client::consume::feed::Source;
-use crate::client::consume::owner;
+use crate::client::consume::life::{Trigger, Wake};
 use crate::client::consume::prefetch::PrefetchEvent;
-use crate::error::{Closed, Initiator};
+use crate::client::consume::replacement::{self, Reason};
 
 /// A call is slow from this share of the timeout. A message can wait behind two calls if the first
 /// batch was not full, or if the prefetch has just been raised. Three calls must therefore fit.
@@ -25,7 +21,13 @@ const SHORTEST_TIMEOUT: Duration = Duration::from_secs(1);
 impl Delivery {
     /// Whether calls like the one for this message may take a spare batch to the consumer timeout,
     /// or have done so. The worker has held the message for `held`, of which the call took `call`.
-    pub(in crate::client) fn shows_slow_calls(&self, call: Duration, held: Duration) -> bool {
+    /// After a slow call, a timeout also leaves the next consumer with no more than `prefetch`.
+    pub(in crate::client) fn note_call(
+        &self,
+        call: Duration,
+        held: Duration,
+        prefetch: u16,
+    ) -> bool {
         // A stream takes no message back.
         let Some(received) = self
             .received()
@@ -33,24 +35,28 @@ impl Delivery {
         else {
             return false;
         };
-        if received.source.is_revoked() {
-            return held >= SHORTEST_TIMEOUT && may_have_timed_out(&received.source);
-        }
-
         let is_slow = |timeout: Duration| call >= timeout / 100 * SLOW_CALL_PERCENT;
-        if !is_slow(SHORTEST_TIMEOUT) {
-            return false;
+        let source = &received.source;
+        let limit = (held >= SHORTEST_TIMEOUT).then_some(prefetch);
+        source.feed.step(|life| {
+            life.window
+                .prefetch
+                .note(PrefetchEvent::AfterTimeout(limit));
+            Wake::Nobody
+        });
+
+        if source.is_revoked() {
+            return limit.is_some() && source.may_have_timed_out();
         }
-        let facts = received.client.topology.facts(received.queue());
-        // The next single active consumer would overtake the messages that go back.
-        facts.consumer_timeout.is_some_and(is_slow) && !facts.single_active
+        let timeout = || received.limit().facts.consumer_timeout;
+        is_slow(SHORTEST_TIMEOUT) && timeout().is_some_and(is_slow)
     }
 
     /// Lowers the prefetch of this message's subscription, and requeues `spare` and the unread
     /// messages. The next consumer gets them first, with the whole timeout.
     ///
-    /// Returns `false` and does nothing if the subscription has no more than `prefetch` anyway, or
-    /// if the queue or a message could be lost.
+    /// Returns `false` if the subscription has no more than `prefetch` anyway, or if its consumer
+    /// cannot be replaced now.
     pub(in crate::client) fn restart_with_prefetch(
         &self,
         prefetch: u16,
@@ -59,50 +65,50 @@ impl Delivery {
         let Some(received) = self.received() else {
             return false;
         };
-        let client = &received.client;
         let feed = &received.source.feed;
-        let facts = client.topology.facts(received.queue());
-        if facts.auto_delete || !owner::can_change_prefetch(client, feed) {
-            return false;
-        }
+        let reason = match received.source.is_revoked() {
+            true => Reason::TimedOut(self.delivery_count()),
+            false => Reason::SlowCalls,
+        };
 
         // After a timeout or a low start, this is a later consumer than the message's own.
-        let current = feed.source();
-        let consumer = current.as_ref().and_then(|source| source.consumer.as_ref());
-        let unread_count = consumer.and_then(|consumer| consumer.unread().highest_count);
-        // The messages of a low start come on top of the prefetch, so as many others have to wait.
-        let was_raised = received.source.consume.prefetch < prefetch;
-        let requested = feed.read(|life| life.window.prefetch.requested);
-        let has_excess = requested > prefetch || (was_raised && unread_count.is_some());
-        let counts = spare.iter().map(|delivery| delivery.delivery_count());
-        let limit = received.limit();
-        let may_go = |count| limit.is_safer_in_queue(count);
-        if !has_excess || !counts.chain(unread_count).all(may_go) {
-            return false;
-        }
-
-        let Ok(requeuing) = feed.requeuing.clone().try_lock_owned() else {
+        let Some(current) = feed.source() else {
             return false;
         };
-        feed.note(PrefetchEvent::Requested(prefetch));
-        // The cancel comes first, or the same consumer would get the messages again.
-        if let Some(consumer) = consumer {
-            consumer.cancel_once();
-        }
-        spare.iter().for_each(|delivery| delivery.give_back());
-        if let Some(consumer) = consumer {
-            consumer.give_back();
+        let (Some(consumer), Ok(_requeuing)) = (&current.consumer, feed.requeuing.try_lock())
+        else {
+            return false;
+        };
+        // The messages of a low start come on top of the prefetch, so as many others have to wait.
+        let was_raised = received.source.consume.prefetch < prefetch;
+        // The first timeout has lowered the prefetch, but the batch that came then has had to wait.
+        let was_lowered = received.source.consume.prefetch > prefetch && !spare.is_empty();
+        let requested = feed.read(|life| life.window.prefetch.requested);
+        let has_excess =
+            requested > prefetch || was_lowered || (was_raised && consumer.unread().count > 0);
+        let mut situation = current.situation(received.client.topology.facts(received.queue()));
+        let counts = spare.iter().map(|delivery| delivery.delivery_count());
+        situation.highest_waiting = counts.fold(situation.highest_waiting, u64::max);
+        if !has_excess || replacement::plan(reason, &situation).is_none() {
+            return false;
         }
 
-        // RabbitMQ holds back all but the first of many requeues for a moment.
-        if let Some(source) = current {
-            let deadline = client.options.call_deadline();
-            client.connections.runtime.spawn(async move {
-                let _ = timeout(deadline, source.channel.flush()).await;
-                drop(requeuing);
-            });
+        let has_begun = feed.change(|life| {
+            let is_active = life.is_active(current.key);
+            if is_active {
+                life.window
+                    .prefetch
+                    .note(PrefetchEvent::Requested(prefetch));
+                life.advance(Trigger::ChangeDue(reason));
+            }
+            is_active
+        });
+        if has_begun {
+            // The owner's cancel would come after the acks of the call, which fetch another batch.
+            consumer.cancel_once();
+            spare.iter().for_each(|delivery| delivery.give_back());
         }
-        true
+        has_begun
     }
 
     /// Unlike a requeue by the application, this one explains no delivery count of other messages.
@@ -112,14 +118,4 @@ impl Delivery {
             false => _ = self.settle_by(Verdict::Requeue, |message| message.requeue().is_ok()),
         }
     }
-}
-
-/// For a consumer whose messages the broker has taken back. At a timeout, RabbitMQ 4.3 cancels the
-/// consumer, and earlier versions close its channel.
-fn may_have_timed_out(source: &Source) -> bool {
-    let is_timeout = |closed: &Closed| {
-        (closed.initiator, closed.code) == (Initiator::Server, ReplyCode::PRECONDITION_FAILED)
-    };
-    let closed = source.channel.close_reason();
-    closed.as_deref().is_none_or(is_timeout)
 }

@@ -152,7 +152,6 @@ impl Bookmark {
         &mut self,
         predecessor: Option<&Source>,
     ) -> Result<Arc<Source>, Error> {
-        drop(self.feed.requeuing.lock().await);
         let prefetch: u16 = self.feed.prefetch();
         let consume: Consume = self.feed.consume.clone().prefetch(prefetch);
         let inlet: Inlet = match predecessor {

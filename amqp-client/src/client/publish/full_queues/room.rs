@@ -4,7 +4,7 @@ use amqp_codec::ShortStr;
 
 use super::lengths::Counts;
 use super::sizes::{Load, Sizes, Waiting};
-use crate::client::topology::description::QueueFacts;
+use crate::client::topology::facts::{Fact, QueueFacts};
 use crate::declare::QueueType;
 use crate::error::{Error, OneLine};
 
@@ -55,7 +55,7 @@ impl Room {
             Err(NoRoom::Length(before.count))
         } else if !self.has_bytes_for(before, after) {
             Err(NoRoom::Bytes(before))
-        } else if self.facts.hides_messages && self.is_nearly_full() {
+        } else if self.facts.hides_messages == Fact::Yes && self.is_nearly_full() {
             Err(NoRoom::MayHideMessages)
         } else if !self.is_gate_open {
             Err(NoRoom::GateMayBeShut)

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::client::topology::description::QueueFacts;
+use crate::client::topology::facts::QueueFacts;
 use crate::declare::QueueType;
 use crate::message::Message;
 

@@ -8,11 +8,14 @@
 use std::time::Duration;
 
 use amqp_codec::{ShortStr, Value};
+use tokio::time::timeout;
 
 use super::ROUND_BYTES;
 use crate::api::{self, Acker};
-use crate::client::consume::delivery_limit::DeliveryLimit;
-use crate::client::consume::saved_copy;
+use crate::client::consume::delivery_limit::{DeliveryLimit, Occasion, Way};
+use crate::client::consume::entrance::Entrance;
+use crate::client::consume::saved_copy::SavedCopy;
+use crate::client::consume::state::ConsumeState;
 use crate::client::publish::failure::{FailureReason, PublishFailure};
 use crate::client::publish::publisher::Publisher;
 use crate::proto;
@@ -26,12 +29,23 @@ const COPY_ATTEMPTS: u32 = 2;
 /// The most messages that wait for room.
 const REFUSED_MAX: usize = 4096;
 
+/// How the copies reach their queue.
+enum Route {
+    /// No copy has needed its routing keys yet.
+    Undecided,
+    Through(Entrance),
+    /// The entrance has failed, and a copy without its keys is better than none.
+    ByName,
+}
+
 /// Belongs to one channel.
-pub(super) struct Staying {
+pub(super) struct Staying<'a> {
+    client: &'a ConsumeState,
+    route: Route,
     publisher: Publisher,
     queue: ShortStr<'static>,
     limit: DeliveryLimit,
-    replay: i64,
+    replay: i32,
     /// The messages that still need a copy, oldest first.
     uncopied: Vec<api::Delivery>,
     /// How many of those the queue has refused at the last try.
@@ -43,14 +57,17 @@ pub(super) struct Staying {
     pub(super) copied: u64,
 }
 
-impl Staying {
+impl<'a> Staying<'a> {
     pub(super) fn new(
+        client: &'a ConsumeState,
         publisher: Publisher,
         queue: ShortStr<'static>,
         limit: DeliveryLimit,
-        replay: i64,
+        replay: i32,
     ) -> Self {
         Staying {
+            client,
+            route: Route::Undecided,
             publisher: publisher.deadline(COPY_DEADLINE).attempts(COPY_ATTEMPTS),
             queue,
             limit,
@@ -66,7 +83,7 @@ impl Staying {
     /// Fails if the broker neither confirms nor refuses a copy. Its message is then held.
     pub(super) async fn add(&mut self, messages: Vec<api::Delivery>) -> Result<(), PublishFailure> {
         for message in messages {
-            let needs_copy = self.limit.may_drop_after_look(message.delivery_count());
+            let needs_copy = self.limit.way(Occasion::Look, (&*message).into()) == Way::Copy;
             // A copy of a copy counts, or the replay might never end.
             self.added += u64::from(needs_copy || !is_copy_of(self.replay, &message));
             match needs_copy {
@@ -97,22 +114,61 @@ impl Staying {
         }
     }
 
+    /// Waits until the entrance is deleted.
+    pub(super) async fn close(self) {
+        if let Route::Through(entrance) = self.route {
+            entrance.close().await;
+        }
+    }
+
     fn is_crowded(&self) -> bool {
         let bytes: usize = self.uncopied.iter().map(|message| message.size()).sum();
         self.uncopied.len() >= REFUSED_MAX || bytes >= ROUND_BYTES
     }
 
     async fn copy(&mut self) -> Result<(), PublishFailure> {
-        let originals = std::mem::take(&mut self.uncopied);
-        let publisher = self.publisher.clone();
-        let mut copies = publisher.batch();
-        for original in &originals {
-            let copy = saved_copy::of(original, &self.queue).header(COPIED_BY, self.replay);
-            copies.add("", &self.queue, copy);
+        let with_copy = |original: api::Delivery| (SavedCopy::of(&original, &self.queue), original);
+        let mut messages = Vec::from_iter(self.uncopied.drain(..).map(with_copy));
+        let copies = messages.iter().map(|(copy, _)| copy);
+        if matches!(self.route, Route::Undecided) && Entrance::is_needed(copies, &self.limit) {
+            self.route =
+                match timeout(COPY_DEADLINE, Entrance::open(self.client, &self.queue)).await {
+                    Ok(Ok(entrance)) => Route::Through(entrance),
+                    Ok(Err(_)) | Err(_) => Route::ByName,
+                };
+        }
+
+        let mut result = self.publish(&mut messages).await;
+        if result.is_err() && matches!(self.route, Route::Through(_)) {
+            self.route = Route::ByName;
+            result = self.publish(&mut messages).await;
+        }
+        for (_, original) in messages {
+            self.hold(original);
+        }
+        self.refused = self.uncopied.len();
+        result
+    }
+
+    /// Leaves those in `messages` whose copy the broker has neither confirmed nor refused.
+    async fn publish(
+        &mut self,
+        messages: &mut Vec<(SavedCopy, api::Delivery)>,
+    ) -> Result<(), PublishFailure> {
+        let entrance = match &self.route {
+            Route::Through(entrance) => Some(entrance.name()),
+            Route::Undecided | Route::ByName => None,
+        };
+        let mut batch = self.publisher.batch();
+        for (copy, _) in &*messages {
+            let copy = copy.through(entrance);
+            let message = copy.message.header(COPIED_BY, self.replay);
+            batch.add(copy.exchange, copy.routing_key, message);
         }
 
         let mut result = Ok(());
-        for (original, outcome) in originals.into_iter().zip(copies.finish().await) {
+        let outcomes = batch.finish().await;
+        for ((copy, original), outcome) in std::mem::take(messages).into_iter().zip(outcomes) {
             match outcome {
                 // If the ack fails, the channel has ended, and the queue has both.
                 Ok(_) => self.copied += u64::from(original.ack().is_ok()),
@@ -120,12 +176,11 @@ impl Staying {
                     self.uncopied.push(original);
                 }
                 Err(failure) => {
-                    self.hold(original);
+                    messages.push((copy, original));
                     result = result.and(Err(failure));
                 }
             }
         }
-        self.refused = self.uncopied.len();
         result
     }
 
@@ -148,6 +203,6 @@ impl Staying {
     }
 }
 
-pub(super) fn is_copy_of(replay: i64, message: &proto::Delivery) -> bool {
-    message.header(COPIED_BY).as_ref().and_then(Value::as_i64) == Some(replay)
+pub(super) fn is_copy_of(replay: i32, message: &proto::Delivery) -> bool {
+    message.header(COPIED_BY).as_ref().and_then(Value::as_i64) == Some(replay.into())
 }
