@@ -34,6 +34,8 @@ pub(crate) struct Session {
     /// The memory that they take, in bytes.
     in_transactions: usize,
     commits: u64,
+    /// The channels that end with the connection, each with the queues that it has used.
+    last_channels: Vec<(Origin, BTreeSet<QueueId>)>,
     /// Lines for the log. A subscriber is the user's code, so they wait until nothing is locked.
     news: Vec<String>,
 }
@@ -49,6 +51,7 @@ impl Session {
             transactions: HashMap::new(),
             in_transactions: 0,
             commits: 0,
+            last_channels: Vec::new(),
             news: Vec::new(),
         }
     }
@@ -81,6 +84,12 @@ impl Session {
     /// Tells the virtual host and the broker that the client has gone, before the client reads connection.close-ok.
     fn leave(&mut self) {
         if let Some((host, client)) = self.place.take() {
+            // RabbitMQ's channels end at the same time, so their messages come back in any order.
+            let mut channels = std::mem::take(&mut self.last_channels);
+            fastrand::Rng::with_seed(client.connection.0).shuffle(&mut channels);
+            for (origin, queues) in channels {
+                host.with(|host, now| host.channel_closed(origin, queues, now));
+            }
             host.with(|host, _| host.disconnected(client.connection));
         }
         self.broker.disconnected(self.link.id);
@@ -147,14 +156,19 @@ impl Session {
                 unsettled,
                 ended,
             } => {
-                if let ChannelEnded::ByServer { code, text } = ended {
+                if let ChannelEnded::ByServer { code, text } = &ended {
                     self.news.push(format!(
                         "the server closed channel {}: {} {text}",
                         channel.number(),
                         code.0
                     ));
                 }
-                self.channel_closed(&host, channel, consumers, &unsettled);
+                let origin = self.origin(channel);
+                let queues = self.forget_channel(channel, consumers, &unsettled);
+                match ended {
+                    ChannelEnded::WithConnection => self.last_channels.push((origin, queues)),
+                    _ => host.with(|host, now| host.channel_closed(origin, queues, now)),
+                }
             }
         }
         self.broker.look_at_memory();
@@ -320,21 +334,20 @@ impl Session {
         }
     }
 
-    fn channel_closed(
+    /// Returns the queues in which the channel has consumers or messages.
+    fn forget_channel(
         &mut self,
-        host: &Host,
         channel: ChannelId,
         consumers: Vec<ConsumerId>,
         unsettled: &[Held],
-    ) {
+    ) -> BTreeSet<QueueId> {
         self.end_transaction(channel);
         let mut queues: BTreeSet<QueueId> = unsettled.iter().map(|held| held.queue).collect();
         for consumer in consumers {
             queues.extend(self.consumers.remove(&consumer));
             self.remote(consumer).forget_copy();
         }
-        let origin = self.origin(channel);
-        host.with(|host, now| host.channel_closed(origin, queues, now));
+        queues
     }
 
     fn origin(&self, channel: ChannelId) -> Origin {

@@ -1,8 +1,9 @@
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use amqp_broker::{Broker, Permissions};
 use amqp_client::codec::{MethodId, ReplyCode};
-use amqp_client::{Connection, Consume, Message, Outcome};
+use amqp_client::{Connection, Consume, Message, Outcome, QueueDeclare, QueueType};
 use tokio::time::timeout;
 
 use crate::client::{connect, next, order, publisher, publisher_as};
@@ -207,4 +208,35 @@ async fn a_long_error_text_ends_with_dots() {
     let error = channel.queue_declare(missing).await.unwrap_err();
     let expected = format!("NOT_FOUND - no queue '{}...", "队".repeat(76));
     assert_eq!(error.closed().unwrap().text.to_string(), expected);
+}
+
+#[tokio::test]
+async fn the_channels_of_a_connection_end_in_varying_order() {
+    let broker = Broker::start().await.unwrap();
+    let mut orders = BTreeSet::new();
+    for name in ["a", "b", "c", "d"] {
+        let connection = connect(&broker, name).await;
+        let mut held = Vec::new();
+        let channel = connection.open_channel().await.unwrap();
+        let declaration = QueueDeclare::new(name).durable();
+        let declaration = declaration.queue_type(QueueType::Quorum);
+        channel.queue_declare(declaration).await.unwrap();
+        for body in ["1", "2", "3", "4"] {
+            assert!(broker.queue(name).put(body));
+            let channel = connection.open_channel().await.unwrap();
+            held.push((channel.get(name).await.unwrap(), channel));
+        }
+        connection.close().await.unwrap();
+
+        let reader = connect(&broker, "reader").await;
+        let channel = reader.open_channel().await.unwrap();
+        let mut order = Vec::new();
+        while let Some(got) = channel.get(name).await.unwrap() {
+            order.push(got.delivery.body().to_vec());
+            got.delivery.ack().unwrap();
+        }
+        assert_eq!(order.len(), 4);
+        orders.insert(order);
+    }
+    assert!(orders.len() > 1, "{orders:?}");
 }
