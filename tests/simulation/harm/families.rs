@@ -88,7 +88,7 @@ const POLLING: Family = Family {
 };
 
 const OUTAGES: Family = Family {
-    properties: &[Ordinary, Expires, Limit2],
+    properties: &[Ordinary, SingleActive, Expires, Limit0, Limit1, Limit2],
     stated: &[Stated::All, Stated::Nothing, Stated::AllButPolicy],
     interfaces: &[Worker],
     events: &[Outage, Outage2Cuts, Outage4Cuts],
@@ -114,8 +114,8 @@ const READERS: Family = Family {
     properties: &[Ordinary, Limit5],
     stated: &[Stated::Partly, Stated::Nothing],
     histories: &[Fresh, Lost5, Lost20],
-    interfaces: &[Subscription, Worker, ListAndRead, Get],
-    events: &[Calm, Stop, Crash, BadMessage],
+    interfaces: &[Subscription, Worker, Get],
+    events: &[Calm, Stop, Crash, Outage, BadMessage],
     access: Access::ReadOnly,
     ..NARROW
 };
@@ -187,7 +187,11 @@ fn makes_sense(world: World) -> bool {
         && event_fits(world)
         && pace_fits(world)
         && (world.instances == Instances::Alone || world.property == SingleActive)
-        && (world.stated != Stated::AllButPolicy || world.property != Ordinary)
+        && (world.stated != Stated::AllButPolicy || policy_can_set(world.property))
+}
+
+fn policy_can_set(property: Property) -> bool {
+    property == Expires || property.low_limit().is_some()
 }
 
 fn property_fits(world: World) -> bool {
@@ -225,7 +229,9 @@ fn event_fits(world: World) -> bool {
     let is_consumer = matches!(world.interface, Subscription | Worker | Batches | Tx);
     let is_quorum = world.kind == Kind::Quorum;
     match world.event {
-        Calm | Outage | Outage2Cuts | Outage4Cuts => true,
+        Calm => true,
+        // A subscription has no way to say that its database is down.
+        Outage | Outage2Cuts | Outage4Cuts => matches!(world.interface, Worker | Get),
         Stop | Cut | LongJob => is_consumer,
         Crash => {
             let is_usual = matches!(world.property, Ordinary | SingleActive);

@@ -23,6 +23,8 @@ words! {
 /// A run is slow if it needs this many times as long for some number of messages, and the margin.
 const SLOW_FACTOR: u32 = 3;
 const SLOW_MARGIN: Duration = Duration::from_secs(3);
+/// A run is also slow if it needs this many times as long for a whole backlog.
+const BACKLOG_FACTOR: f32 = 1.25;
 
 /// The gravest way in which `run` is worse than `other`.
 pub(crate) fn gravest(world: World, run: &Outcome, other: &Outcome) -> Option<Harm> {
@@ -57,9 +59,8 @@ fn is_late(run: &Outcome, other: &Outcome) -> bool {
     pairs.any(|(ours, theirs)| ours.after > theirs.after * SLOW_FACTOR + SLOW_MARGIN)
 }
 
-/// Whether `run` has handled less than half of a backlog when `other` is through.
+/// A backlog shows a lower rate long before a message is late.
 fn lags(run: &Outcome, other: &Outcome) -> bool {
-    let middle = run.handled.get(run.handled.len() / 2);
-    let pair = middle.zip(other.handled.last());
-    pair.is_some_and(|(ours, theirs)| ours.after > theirs.after)
+    let ends = run.handled.last().zip(other.handled.last());
+    ends.is_some_and(|(ours, theirs)| ours.after > theirs.after.mul_f32(BACKLOG_FACTOR))
 }

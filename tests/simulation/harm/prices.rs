@@ -4,7 +4,9 @@
 //! for what RabbitMQ forces. A price that no world pays fails the run of every world.
 
 use crate::harm::Harm;
-use crate::words::{Event, History, Interface, Kind, Property, Stated};
+use crate::words::{
+    Access, DeadLetters, Event, History, Interface, Kind, Property, Stated, Version,
+};
 use crate::world::World;
 
 pub(crate) struct Price {
@@ -48,6 +50,58 @@ pub(crate) static PRICES: &[Price] = &[
             world.event == Event::Stop && (has_failed || world.stated != Stated::All)
         },
     },
+    Price {
+        name: "order-in-outage",
+        reason: "In an outage, a message that has failed twice goes to the end of a queue that the \
+                 topology does not describe. That queue looks like one with a limit of 2.",
+        harms: &[Harm::Reorders],
+        applies: |world| world.stated == Stated::Nothing && world.outage_cuts().count() >= 2,
+    },
+    Price {
+        name: "order-at-low-start",
+        reason: "Before 4.3, batches start with a low prefetch on a stated quorum queue, and each \
+                 rise needs another consumer. A passive topology can hide a single active one.",
+        harms: &[Harm::Reorders],
+        applies: |world| {
+            starts_low(world) && world.stated == Stated::Partly && world.history != History::Fresh
+        },
+    },
+    Price {
+        name: "excess-at-low-start",
+        reason: "The messages of a low start come on top of the prefetch, so a fault counts against \
+                 a few more. With a limit of 1, the second fault drops them. Without that start, \
+                 one crashing message would take the whole prefetch with it at any limit.",
+        harms: &[Harm::LosesMessages, Harm::Sidelines, Harm::Slows],
+        applies: |world| {
+            let repeats_fault = matches!(world.event, Event::Crash | Event::AllSlow);
+            starts_low(world) && world.property == Property::Limit1 && repeats_fault
+        },
+    },
+    Price {
+        name: "last-delivery",
+        reason: "The client goes slowly with messages that have often failed, because one may crash \
+                 the process. If it cannot save them at their last delivery, another fault drops \
+                 some that a faster program would have handled.",
+        harms: &[Harm::LosesMessages, Harm::Sidelines],
+        applies: |world| {
+            let is_last = world.history.failures() == real_limit(world);
+            let has_fault = matches!(world.event, Event::Stop | Event::Cut | Event::AllSlow);
+            is_last && has_fault && !can_save(world)
+        },
+    },
+    Price {
+        name: "dropped-get",
+        reason: "A dropped delivery of `get` counts as failed, because an outage looks like a bad \
+                 message. The client leaves it to a stated dead-letter exchange, and cannot always \
+                 save it.",
+        harms: &[Harm::LosesMessages, Harm::Sidelines],
+        applies: |world| {
+            let is_dropped = world.interface == Interface::Get && world.event == Event::Outage;
+            let states_exchange =
+                world.stated == Stated::All && world.dead_letters == DeadLetters::ByKey;
+            is_dropped && world.version == Version::V4_3 && (states_exchange || !can_save(world))
+        },
+    },
 ];
 
 pub(crate) fn find(world: World, harm: Harm) -> Option<&'static Price> {
@@ -70,17 +124,30 @@ fn assumed_limit(world: World) -> Option<u32> {
     }
 }
 
+fn real_limit(world: World) -> u32 {
+    world.property.low_limit().unwrap_or(DEFAULT_LIMIT)
+}
+
+/// Whether the client knows which delivery is the last, and may publish a copy.
+fn can_save(world: World) -> bool {
+    assumed_limit(world) == Some(real_limit(world)) && world.access == Access::Full
+}
+
+fn starts_low(world: World) -> bool {
+    let is_stated_quorum = world.kind == Kind::Quorum && world.stated != Stated::Nothing;
+    world.version == Version::V4_0 && world.interface == Interface::Batches && is_stated_quorum
+}
+
 fn seems_at_limit(world: World) -> bool {
     let failures = world.history.failures() + world.listings();
     assumed_limit(world).is_some_and(|limit| failures >= limit)
 }
 
 fn seems_near_limit(world: World) -> bool {
+    let fails_prefetch = matches!(world.event, Event::Stop | Event::Cut | Event::Crash);
     let failures = match world.history {
-        // Those failures were in another queue, and do not bring this one's limit nearer.
-        History::DeadLettered => 0,
-        // The messages that were prefetched fail for the first time.
-        History::Fresh if matches!(world.event, Event::Stop | Event::Cut | Event::Crash) => 1,
+        // The failures of a dead letter were in another queue.
+        History::Fresh | History::DeadLettered => fails_prefetch.into(),
         history => history.failures(),
     };
     assumed_limit(world).is_some_and(|limit| failures >= limit.div_ceil(2).max(1))

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 use crate::Result;
 use crate::operator::id_of;
 use crate::process::{Failure, POLL_INTERVAL, Process};
-use crate::words::{Interface, Stated};
+use crate::words::{Access, Interface, Stated};
 use crate::world::{BATCH, BATCH_WAIT, PREFETCH};
 
 pub(crate) async fn run(process: &Arc<Process>) -> Result {
@@ -60,6 +60,11 @@ async fn work(process: &Arc<Process>, client: &Client) -> Result {
     let world = process.scene.world;
     let worker = client.worker(&process.scene.queue.name);
     let worker = worker.concurrency(world.concurrency());
+    let worker = match world.access {
+        Access::Full => worker,
+        // This user may not declare retry queues.
+        Access::ReadOnly => worker.dead_letter_failures(),
+    };
     let stop = process.stop.cancelled();
     let process = process.clone();
 
