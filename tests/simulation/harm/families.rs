@@ -90,8 +90,8 @@ const POLLING: Family = Family {
 const OUTAGES: Family = Family {
     properties: &[Ordinary, SingleActive, Expires, Limit0, Limit1, Limit2],
     stated: &[Stated::All, Stated::Nothing, Stated::AllButPolicy],
-    interfaces: &[Worker],
-    events: &[Outage, Outage2Cuts, Outage4Cuts],
+    interfaces: &[Worker, Batches],
+    events: &[Outage, Outage2Cuts, Outage4Cuts, OutageTimeouts],
     ..NARROW
 };
 
@@ -231,7 +231,9 @@ fn event_fits(world: World) -> bool {
     match world.event {
         Calm => true,
         // A subscription has no way to say that its database is down.
-        Outage | Outage2Cuts | Outage4Cuts => matches!(world.interface, Worker | Get),
+        Outage | Outage2Cuts | Outage4Cuts | OutageTimeouts => {
+            matches!(world.interface, Worker | Batches | Get)
+        }
         Stop | Cut | LongJob => is_consumer,
         Crash => {
             let is_usual = matches!(world.property, Ordinary | SingleActive);

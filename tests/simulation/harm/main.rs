@@ -3,7 +3,8 @@
 //! A *world* is a queue's real properties, how much of them the topology states, a history, an
 //! interface and an event. [`words`] has its parts, and [`families`] says which worlds exist. Each
 //! world is played twice, on the in-memory broker in virtual time: by the program [`with_client`],
-//! and by the [`plain`] one. The test fails for a [`harm`] that is not one of the [`prices`].
+//! and by the [`plain`] one. The test fails for a [`harm`] that is not one of the [`prices`],
+//! and for a loss against one of the [`promises`].
 //!
 //! | variable | effect |
 //! |---|---|
@@ -25,6 +26,7 @@ mod outcome;
 mod plain;
 mod prices;
 mod process;
+mod promises;
 mod queue;
 mod report;
 mod run;

@@ -4,6 +4,7 @@
 //! for what RabbitMQ forces. A price that no world pays fails the run of every world.
 
 use crate::harm::Harm;
+use crate::queue::CONSUMER_TIMEOUT;
 use crate::words::{
     Access, DeadLetters, Event, History, Interface, Kind, Property, Stated, Version,
 };
@@ -145,7 +146,9 @@ fn seems_at_limit(world: World) -> bool {
 
 fn seems_near_limit(world: World) -> bool {
     let fails_prefetch = matches!(world.event, Event::Stop | Event::Cut | Event::Crash);
+    let counts_timeouts = (world.version, world.event) == (Version::V4_0, Event::OutageTimeouts);
     let failures = match world.history {
+        _ if counts_timeouts => world.outage().div_duration_f32(CONSUMER_TIMEOUT) as u32,
         // The failures of a dead letter were in another queue.
         History::Fresh | History::DeadLettered => fails_prefetch.into(),
         history => history.failures(),

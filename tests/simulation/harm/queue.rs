@@ -14,7 +14,7 @@ pub(crate) const BODY_BYTES: usize = 100;
 
 const EXPIRES: Duration = Duration::from_secs(5);
 pub(crate) const MESSAGE_TTL: Duration = Duration::from_secs(40);
-const CONSUMER_TIMEOUT: Duration = Duration::from_secs(8);
+pub(crate) const CONSUMER_TIMEOUT: Duration = Duration::from_secs(8);
 
 #[derive(Clone)]
 pub(crate) struct Queue {
@@ -55,7 +55,7 @@ impl Queue {
 
         let can_time_out = world.kind == Kind::Quorum || world.version == Version::V4_0;
         match world.event {
-            Event::SlowCall | Event::AllSlow if can_time_out => {
+            Event::SlowCall | Event::AllSlow | Event::OutageTimeouts if can_time_out => {
                 queue.consumer_timeout(CONSUMER_TIMEOUT)
             }
             _ => queue,

@@ -1,6 +1,7 @@
 //! Which worlds to play.
 
 use crate::families::every_world;
+use crate::promises;
 use crate::world::World;
 
 /// The sample has about one of so many worlds.
@@ -27,7 +28,7 @@ impl Selection {
         let mut worlds = Vec::from_iter(every_world());
         match self {
             Self::Every => {}
-            Self::Sample => worlds.retain(|world| is_in_sample(*world)),
+            Self::Sample => worlds.retain(|world| is_in_sample(*world) || promises::covers(*world)),
             Self::Words(lists) => {
                 let lists = lists.split_whitespace();
                 let lists = lists.flat_map(|list| matching(&worlds, list));
@@ -42,9 +43,8 @@ impl Selection {
 
 /// The whole name of a world selects that world alone.
 fn matching(worlds: &[World], list: &str) -> Vec<World> {
-    let words: Vec<_> = list.split(',').collect();
     let mut found = worlds.to_vec();
-    found.retain(|world| words.iter().all(|word| world.words().contains(word)));
+    found.retain(|world| world.has_words(list));
     assert!(!found.is_empty(), "no world has the words {list}");
 
     match found.iter().find(|world| world.to_string() == list) {

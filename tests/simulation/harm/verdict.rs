@@ -5,6 +5,7 @@ use std::fmt;
 use crate::harm::{self, Harm};
 use crate::outcome::Outcome;
 use crate::prices::{self, Price};
+use crate::promises;
 use crate::world::World;
 
 #[derive(Clone, Copy)]
@@ -19,6 +20,10 @@ pub(crate) enum Verdict {
 impl Verdict {
     /// Where each program is worse in some way, the graver harm decides.
     pub(crate) fn new(world: World, client: &Outcome, plain: &Outcome) -> Self {
+        if !client.lost.is_empty() && promises::covers(world) {
+            return Self::Harmed(Harm::LosesMessages);
+        }
+
         let ours = harm::gravest(world, client, plain);
         let theirs = harm::gravest(world, plain, client);
         match (ours, theirs) {

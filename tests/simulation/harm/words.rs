@@ -145,6 +145,8 @@ words! {
         /// An outage in which the program loses its connections twice.
         Outage2Cuts = "outage-2-cuts",
         Outage4Cuts = "outage-4-cuts",
+        /// An outage of two minutes, with a consumer timeout of 8 seconds.
+        OutageTimeouts = "outage-timeouts",
         /// The handler fails for one message, each time.
         BadMessage = "bad-message",
     }

@@ -35,7 +35,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    pub(crate) fn words(self) -> [&'static str; 11] {
+    fn words(self) -> [&'static str; 11] {
         [
             self.version.word(),
             self.kind.word(),
@@ -49,6 +49,12 @@ impl World {
             self.pace.word(),
             self.access.word(),
         ]
+    }
+
+    /// The words of `list` are separated by commas.
+    pub(crate) fn has_words(self, list: &str) -> bool {
+        let words = self.words();
+        list.split(',').all(|word| words.contains(&word))
     }
 
     /// How many messages the queue has at the start. They are numbered from 0.
@@ -115,6 +121,7 @@ impl World {
     pub(crate) fn outage(self) -> Duration {
         match self.event {
             Event::Outage | Event::Outage2Cuts | Event::Outage4Cuts => OUTAGE,
+            Event::OutageTimeouts => OUTAGE * 4,
             _ => Duration::ZERO,
         }
     }

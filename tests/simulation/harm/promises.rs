@@ -1,0 +1,32 @@
+//! The worlds in which `Client` must lose nothing, whatever the plain program does.
+//!
+//! Without these, a client that protects nothing would pass. The sample has all of them.
+
+use crate::world::World;
+
+/// Each entry has the words of some worlds.
+const PROMISES: &[&str] = &[
+    // What the protections are for.
+    "quorum,ordinary,no-dlx,nothing,fresh,crash,300ms,full-access",
+    "quorum,ordinary,no-dlx,nothing,lost-20,subscription,stop,300ms,full-access",
+    "quorum,ordinary,no-dlx,nothing,dead-lettered,listing,often",
+    "quorum,ordinary,no-dlx,nothing,fresh,get,outage,full-access",
+    "quorum,limit-2,no-dlx,policy,worker,outage-4-cuts",
+    // What they could easily break.
+    "4.3,quorum,ttl,dlx-by-key,all,rejected-3,listing,calm",
+    "classic,auto-delete,no-dlx,nothing,fresh,batches,slow-call",
+    "quorum,expires,no-dlx,nothing,lost-3,subscription,pause",
+    "quorum,expires,no-dlx,policy,worker",
+];
+
+pub(crate) fn covers(world: World) -> bool {
+    PROMISES.iter().any(|words| world.has_words(words))
+}
+
+#[test]
+fn each_promise_has_a_world() {
+    let worlds = crate::families::every_world();
+    for words in PROMISES {
+        assert!(worlds.iter().any(|world| world.has_words(words)), "{words}");
+    }
+}
