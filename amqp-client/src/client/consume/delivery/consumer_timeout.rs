@@ -7,16 +7,12 @@ use std::time::Duration;
 
 use super::{Delivery, Verdict};
 use crate::client::consume::life::{Trigger, Wake};
-use crate::client::consume::prefetch::PrefetchEvent;
+use crate::client::consume::prefetch::{PrefetchEvent, SHORTEST_TIMEOUT};
 use crate::client::consume::replacement::{self, Reason};
 
 /// A call is slow from this share of the timeout. A message can wait behind two calls if the first
 /// batch was not full, or if the prefetch has just been raised. Three calls must therefore fit.
 const SLOW_CALL_PERCENT: u32 = 30;
-
-/// Quick calls always keep their spare batch. The broker also ends consumers for other reasons, and
-/// if that is mistaken for a timeout, calls are so slow that a spare batch gains little.
-const SHORTEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Delivery {
     /// Whether calls like the one for this message may take a spare batch to the consumer timeout,
