@@ -217,7 +217,13 @@ async fn a_consumer_on_the_spare_connection_ends_before_that_follows_the_main_on
     let (_, nack) = next_method::<basic::Nack>(&mut spare).await.unwrap();
     assert!(nack.requeue);
     spare
-        .reply::<channel::Flow>(channel, channel::FlowOk { active: true })
+        .reply::<channel::Flow>(
+            channel,
+            channel::FlowOk {
+                active: true,
+                undefined_bits: 0,
+            },
+        )
         .await;
     next_method::<connection::Close>(&mut spare).await.unwrap();
 }
