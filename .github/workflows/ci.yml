@@ -53,7 +53,7 @@ jobs:
     timeout-minutes: 90
     container:
       # The version in scripts/rust-version, whose lints and wording are fatal.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Tests wait for the processes of RabbitMQ nodes to disappear, so something has to reap them.
       options: --init
     env:
@@ -66,6 +66,10 @@ jobs:
           fetch-depth: 0
       - run: git config --global --add safe.directory "$PWD"
       - run: rustup component add clippy rustfmt
+      - if: matrix.stage == 'tools'
+        uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - uses: Swatinem/rust-cache@v2
         with:
           key: ${{ matrix.stage }}
@@ -73,14 +77,14 @@ jobs:
         env:
           STAGE: ${{ matrix.stage }}
 
-  # The README's two commands as a newcomer runs them: on Ubuntu, where RabbitMQ comes from conda-forge. Lints are only printed.
+  # The README's two commands as a newcomer runs them: on Ubuntu, where RabbitMQ comes from conda-forge. A newer Rust's lints are only printed.
   compilers:
     name: Rust ${{ matrix.rust }}
     strategy:
       fail-fast: false
       matrix:
         # The first is `rust-version` in Cargo.toml.
-        rust: ["1.88", stable]
+        rust: ["1.100", stable]
     runs-on: ubuntu-latest
     timeout-minutes: 45
     env:
@@ -101,7 +105,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 120
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init
     steps:
       - uses: actions/checkout@v4
@@ -121,8 +125,11 @@ jobs:
         os: [macos-latest, windows-latest]
     runs-on: ${{ matrix.os }}
     timeout-minutes: 45
+    env:
+      RUSTUP_TOOLCHAIN: "1.100"
     steps:
       - uses: actions/checkout@v4
+      - run: rustup toolchain install ${{ env.RUSTUP_TOOLCHAIN }} --profile minimal
       - uses: Swatinem/rust-cache@v2
       - run: cargo test --locked --no-fail-fast
       - run: cargo check --locked -p amqp-examples --all-targets

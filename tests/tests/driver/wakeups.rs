@@ -77,7 +77,6 @@ async fn all_readers_of_returns_are_woken() {
 
 struct Nobody;
 
-#[allow(unknown_lints, reason = "the lint below is new in Rust 1.96")]
 #[allow(
     clippy::manual_noop_waker,
     reason = "the reference count tells who keeps the waker"

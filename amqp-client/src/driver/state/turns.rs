@@ -20,7 +20,6 @@ pub(in crate::driver) struct Turns {
 /// A waker that the runtime keeps until it has polled its sockets and timers.
 struct Probe;
 
-#[allow(unknown_lints, reason = "the lint below is new in Rust 1.96")]
 #[allow(
     clippy::manual_noop_waker,
     reason = "the reference count tells when the runtime has dropped the waker"
