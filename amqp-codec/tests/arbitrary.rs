@@ -8,7 +8,7 @@ use std::mem::discriminant;
 use amqp_codec::{Array, Frame, Limits, LongStr, RawFrame, RawTable, Table, Value};
 use arbitrary::{Arbitrary as _, Unstructured};
 use rand::rngs::StdRng;
-use rand::{RngCore as _, SeedableRng as _};
+use rand::{Rng as _, SeedableRng as _};
 
 /// Calls `make` with 1,000 pseudo-random inputs of 0 to 2 KiB. The inputs are the same in each run.
 fn for_each_input(mut make: impl FnMut(&mut Unstructured<'_>)) {

@@ -4,8 +4,6 @@
 //! Throughput is in frames. Ratios that hold on a busy machine are those of `side-by-side codec`, whose rounds
 //! alternate between the codecs.
 
-#![expect(missing_docs, reason = "criterion's macro makes a public function")]
-
 use std::hint::black_box;
 
 use amqp_benches::codec::{Coder, Frames, Work, frames_a_pass};

@@ -22,3 +22,18 @@ pub mod null_broker;
 pub mod side_by_side;
 pub mod wire;
 pub mod workload;
+
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+
+// Only the benchmark `codec` uses it, but a dev-dependency cannot be optional.
+#[cfg(feature = "peers")]
+use criterion as _;
+
+/// The cryptography that every client is measured with.
+#[expect(
+    deprecated,
+    reason = "rustls advises against ring, which is not post-quantum"
+)]
+pub fn crypto_provider() -> CryptoProvider {
+    ring::default_provider()
+}

@@ -55,7 +55,9 @@ pub async fn run(options: &Options, meter: &Meter) -> Result<(), Failure> {
 fn tls(ca: &Path) -> Result<ClientConnection, Failure> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(ca)?)?;
-    let config = ClientConfig::builder().with_root_certificates(roots);
+    let config = ClientConfig::builder_with_provider(crate::crypto_provider().into())
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots);
     let config = Arc::new(config.with_no_client_auth());
     Ok(ClientConnection::new(config, "localhost".try_into()?)?)
 }

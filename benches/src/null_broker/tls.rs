@@ -54,7 +54,9 @@ fn configuration(certificate: &Path, key: &Path) -> io::Result<ServerConfig> {
         .and_then(Iterator::collect)
         .map_err(io::Error::other)?;
     let key = PrivateKeyDer::from_pem_file(key).map_err(io::Error::other)?;
-    ServerConfig::builder()
+    ServerConfig::builder_with_provider(crate::crypto_provider().into())
+        .with_safe_default_protocol_versions()
+        .map_err(io::Error::other)?
         .with_no_client_auth()
         .with_single_cert(certificates, key)
         .map_err(io::Error::other)

@@ -1,7 +1,7 @@
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
 
-use rand::Rng;
+use rand::RngExt;
 
 /// The addresses of one node.
 #[derive(Debug, Clone)]

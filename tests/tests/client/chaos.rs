@@ -11,7 +11,7 @@ use amqp_tests::proxy::Ending;
 use amqp_tests::{Broker, Proxy, Version};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::load::{Load, number};
 use crate::support::connect;

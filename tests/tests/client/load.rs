@@ -11,7 +11,7 @@ use amqp_client::{Binding, Consume, ExchangeDeclare, ExchangeKind, Message, Queu
 use amqp_tests::{Broker, drain};
 use futures_util::future::join_all;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 

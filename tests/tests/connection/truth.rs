@@ -18,7 +18,7 @@ use amqp_client::{
 };
 use amqp_tests::proxy::Link;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 

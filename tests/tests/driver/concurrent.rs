@@ -8,7 +8,7 @@ use amqp_client::error::ErrorKind;
 use amqp_client::{Binding, Channel, Consume, ExchangeDelete, QueueDeclare, QueueDelete};
 use futures_util::future::join_all;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::broker::{AutoBroker, Rules};
 use super::support::{

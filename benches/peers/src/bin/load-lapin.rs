@@ -15,7 +15,7 @@ use amqp_benches::workload::{ATTEMPT_HEADER, CONTENT_TYPE, Contents, Ids, Kind};
 
 fn main() -> Result<(), Failure> {
     // CloudAMQP's client adds a second provider to this build.
-    rustls::crypto::ring::default_provider()
+    amqp_benches::crypto_provider()
         .install_default()
         .map_err(|_| "another crypto provider is installed")?;
     load::program(run)

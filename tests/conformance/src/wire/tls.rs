@@ -239,6 +239,10 @@ impl Parameters {
     }
 
     fn config(&self) -> Result<ClientConfig, TlsError> {
+        #[expect(
+            deprecated,
+            reason = "rustls advises against ring, which is not post-quantum"
+        )]
         let provider = Arc::new(ring::default_provider());
         let algorithms: WebPkiSupportedAlgorithms = provider.signature_verification_algorithms;
         let builder =

@@ -17,7 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
 use tokio::sync::Notify;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
@@ -99,12 +99,20 @@ impl Secured {
     }
 }
 
+#[expect(
+    deprecated,
+    reason = "rustls advises against ring, which is not post-quantum"
+)]
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
+}
+
 fn acceptor(certificates: &Certificates) -> TlsAcceptor {
     let files = certificates.node(true);
     let certificate = |path| CertificateDer::from_pem_file(path).expect("a certificate");
     let mut roots = RootCertStore::empty();
     roots.add(certificate(&files.ca)).expect("an authority");
-    let provider = Arc::new(ring::default_provider());
+    let provider = provider();
     let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), Arc::clone(&provider));
     let key = PrivateKeyDer::from_pem_file(&files.key).expect("a key");
     let config = ServerConfig::builder_with_provider(provider)
@@ -124,7 +132,7 @@ fn showing(sample: &str) -> TlsAcceptor {
     let key = PrivateKeyDer::from_pem_file(format!("{SAMPLES}/p256.key")).expect("a key");
     let key = ring::sign::any_supported_type(&key).expect("ring has P-256");
     let certified = CertifiedKey::new(vec![certificate.expect("a certificate")], key);
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .expect("ring has them")
         .with_no_client_auth()

@@ -8,7 +8,7 @@ use amqp_client::{Connection, Consume, ExchangeDelete, QueueDelete};
 use amqp_tests::Version;
 use futures_util::future::join_all;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::scripted::{

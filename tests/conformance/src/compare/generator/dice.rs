@@ -2,7 +2,7 @@
 
 use amqp_codec::{Table, Value};
 use rand_chacha::ChaCha12Rng;
-use rand_chacha::rand_core::{RngCore as _, SeedableRng as _};
+use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 
 /// How often something happens, in percent.
 #[derive(Clone, Copy)]

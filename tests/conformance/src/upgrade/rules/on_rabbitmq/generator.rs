@@ -1,7 +1,7 @@
 //! Makes an export from a seed, without regard to what a series accepts in a policy.
 
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha12Rng;
 use serde_json::{Map, Value as Json, json};
 
@@ -77,10 +77,10 @@ pub(super) fn generate(seed: u64, series: Series) -> Generated {
     let other_host = *generator.pick(hosts);
 
     // All policies of an export draw on a few keys, so that they compete.
-    let mut keys = Vec::from_iter(COMMON_KEYS.choose_multiple(&mut generator.0, 2).copied());
+    let mut keys = Vec::from_iter(COMMON_KEYS.sample(&mut generator.0, 2).copied());
     let values = values_by_key();
     let all_keys = Vec::from_iter(values.keys().map(String::as_str));
-    keys.extend(all_keys.choose_multiple(&mut generator.0, 3));
+    keys.extend(all_keys.sample(&mut generator.0, 3));
 
     let policies = (0..generator.0.random_range(4..12))
         .map(|index| {
@@ -88,7 +88,7 @@ pub(super) fn generate(seed: u64, series: Series) -> Generated {
             generator.policy(host, index, &keys, &values)
         })
         .collect();
-    let names = Vec::from_iter(QUEUE_NAMES.choose_multiple(&mut generator.0, 4));
+    let names = Vec::from_iter(QUEUE_NAMES.sample(&mut generator.0, 4));
     Generated {
         virtual_hosts: vec![virtual_host(host), virtual_host(other_host)],
         policies,
