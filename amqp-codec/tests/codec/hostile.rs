@@ -33,7 +33,7 @@ fn nested(levels: usize, tag: u8) -> Vec<u8> {
 
 #[test]
 fn deep_nesting_does_not_overflow_the_stack() {
-    for tag in [b'F', b'A'] {
+    for tag in *b"FA" {
         let deep = nested(100_000, tag);
         let error = Table::decode(&deep, &Limits::default()).unwrap_err();
         assert_eq!(error.kind, DecodeErrorKind::TableTooDeep(64));
@@ -59,7 +59,7 @@ fn deep_nesting_does_not_overflow_the_stack() {
 
 #[test]
 fn depth_limit_is_exact() {
-    for tag in [b'F', b'A'] {
+    for tag in *b"FA" {
         // The innermost table or array does not count towards the depth, because it is empty.
         let limits = Limits::default();
         assert!(Table::decode(&nested(64, tag), &limits).is_ok());

@@ -29,7 +29,7 @@ pub fn observer(data: &[u8]) {
     };
     let (first_kinds, kinds) = THEMES[usize::from(theme) % THEMES.len()];
     let mut connection = Connection::new(limit.into(), std::env::var_os("FUZZ_SHOW").is_some());
-    for bytes in steps.chunks_exact(3).take(STEPS_MAX) {
+    for bytes in steps.as_chunks::<3>().0.iter().take(STEPS_MAX) {
         let number: u16 = if bytes[0] < 224 { 1 } else { 2 };
         if !connection.channels.contains_key(&number) && bytes[2] < 192 {
             for kind in first_kinds {

@@ -80,7 +80,7 @@ impl Calls {
     /// warning takes twice as long, so that a worker for long jobs soon falls silent.
     pub(super) async fn warn_of_standstills(&self, queue: &str) -> Infallible {
         if self.time_limit.is_some() {
-            return pending().await;
+            pending::<!>().await;
         }
         let mut period = FIRST_STANDSTILL;
         let mut warned_at = None;

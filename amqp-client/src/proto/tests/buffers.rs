@@ -47,7 +47,8 @@ fn a_buffer_serves_again_if_it_is_dropped_and_fits() {
         (true, 19_999, 19_999),
     ] {
         let mut session = consuming();
-        let first = Some(receive(&mut session, 1, 20_000).slice(..1)).filter(|_| is_held);
+        let first = receive(&mut session, 1, 20_000).slice(..1);
+        let first = is_held.then_some(first);
         let second = receive(&mut session, 2, len);
         assert_eq!(capacity(&mut session, second), expected);
         assert!(first.is_none_or(|first| first[..] == [1]));

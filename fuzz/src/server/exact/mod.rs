@@ -37,7 +37,7 @@ pub(super) fn session(data: &[u8], decisions: Vec<Decision>) {
     };
     let theme: Theme = THEMES[usize::from(theme) % THEMES.len()];
     let mut model = Model::new(Setup::new(*setup, decisions));
-    for step in steps.chunks_exact(3).take(STEPS_MAX) {
+    for step in steps.as_chunks::<3>().0.iter().take(STEPS_MAX) {
         model.take(theme, step[0], step[1], step[2]);
         if model.has_ended {
             return model.run();

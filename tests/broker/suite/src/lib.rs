@@ -3,6 +3,9 @@
 use amqp_broker::Version;
 use amqp_conformance::profile::Deviation;
 use amqp_conformance::{Profile, checks};
+// Only the test `foreign` uses these, but a dev-dependency cannot be optional.
+#[cfg(feature = "foreign")]
+use {amqprs as _, async_trait as _, futures_util as _, lapin as _};
 
 /// Most of these send what no working client sends, and RabbitMQ answers with a crash or another code than the
 /// specification's. The in-memory broker passes them.

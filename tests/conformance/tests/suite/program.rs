@@ -551,7 +551,7 @@ async fn a_broker_that_goes_away_once() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("it is bound").to_string();
     tokio::spawn(async move {
-        for connection in 1.. {
+        for connection in 1..=u32::MAX {
             let (mut client, _) = listener.accept().await.expect("a connection");
             // Before are the preflight's and the runner's. It is the check that sees the end, and the runner that asks why.
             if [3, 4].contains(&connection) {
