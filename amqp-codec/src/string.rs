@@ -4,7 +4,6 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::borrow::Borrow;
 use core::cmp::Ordering;
-use core::convert::Infallible;
 use core::fmt::{self, Write as _};
 use core::hash::{Hash, Hasher};
 use core::str::Utf8Error;
@@ -38,9 +37,9 @@ pub struct TooLong {
     pub len: usize,
 }
 
-impl From<Infallible> for TooLong {
-    fn from(never: Infallible) -> Self {
-        match never {}
+impl From<!> for TooLong {
+    fn from(never: !) -> Self {
+        never
     }
 }
 
@@ -107,8 +106,7 @@ impl<'a> ShortStr<'a> {
     /// ```
     #[must_use]
     pub fn cut(text: &'a str) -> Self {
-        let ends = (0..=Self::MAX_LEN).rev();
-        let longest = ends.filter_map(|end| text.get(..end)).next();
+        let longest = text.get(..text.floor_char_boundary(Self::MAX_LEN));
         Self(longest.unwrap_or_default().into())
     }
 

@@ -1,6 +1,5 @@
 //! The programs on `Client`.
 
-use std::convert::Infallible;
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,7 +59,7 @@ pub(super) async fn subscribe_to_a_topic(stage: Stage) -> Result {
 pub(super) async fn serve_20_requests(stage: Stage) -> Result {
     let client = stage.client().await?;
     let (stop, stopped) = oneshot::channel::<()>();
-    let answer = |_| ready(Ok::<_, Infallible>(tea()));
+    let answer = |_| ready(Ok::<_, !>(tea()));
     let server = client
         .server("tea")
         .run(answer, async { drop(stopped.await) });
@@ -119,7 +118,7 @@ pub(super) async fn a_worker_handles_100_jobs(stage: Stage, existing: &[&str]) -
     let all_handled = handled.clone().acquire_many_owned(100);
     let handle = move |_| {
         handled.add_permits(1);
-        ready(Ok::<_, Infallible>(()))
+        ready(Ok::<_, !>(()))
     };
     let worker = client.worker("jobs").concurrency(20);
     worker

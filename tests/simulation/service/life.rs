@@ -1,6 +1,5 @@
 //! A service starts, runs its tasks, and ends.
 
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -45,7 +44,7 @@ fn options(stage: &Arc<Stage>, service: usize, random: &mut Random) -> ClientOpt
         let stage = stage.clone();
         options = options.secret_provider(move || {
             let token = stage.wires().token.to_string();
-            async move { Ok::<_, Infallible>((token, Duration::from_secs(40))) }
+            async move { Ok::<_, !>((token, Duration::from_secs(40))) }
         });
     }
     if random.chance(300) {

@@ -1,7 +1,6 @@
 //! A client that is shared between runtimes, as the tests of a program do with a client in a `static`, and a
 //! program that keeps the only thread of its runtime busy.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::mem::ManuallyDrop;
 use std::sync::Arc;
@@ -61,7 +60,7 @@ fn a_caller_whose_runtime_rests_or_ends_harms_no_other() {
         let (own, other) = (running(), resting());
         let (broker, client) = own.block_on(stage());
         assert!(broker.queue("echo").declare() && broker.queue("other").declare());
-        let echo = |_| async { Ok::<_, Infallible>(message("tea")) };
+        let echo = |_| async { Ok::<_, !>(message("tea")) };
         own.spawn(client.server("echo").run(echo, pending()));
         let mut subscription = other.block_on(start_tasks(&client));
         let _resting = (!ends).then_some(other);
@@ -96,7 +95,7 @@ fn all_parts_tell_that_the_runtime_of_the_client_has_ended() {
     let client = own.block_on(connect(options(broker.address())));
     other.block_on(async {
         let mut subscription = consume(&client, "idle").await;
-        let handle = |_| async { Ok::<_, Infallible>(()) };
+        let handle = |_| async { Ok::<_, !>(()) };
         let worker = tokio::spawn(client.worker("idle").run(handle, pending()));
         let requester = client.requester().deadline(Duration::from_secs(3600));
         let request = tokio::spawn(async move { requester.request("work", message("tea")).await });
@@ -288,7 +287,7 @@ async fn a_worker_sends_its_acks_between_handlers_that_block() {
     let handle = move |_| {
         work();
         report.send(broker.queue("work").unacked()).unwrap();
-        async { Ok::<_, Infallible>(()) }
+        async { Ok::<_, !>(()) }
     };
     let mut unacked = Vec::new();
     let stop = async {

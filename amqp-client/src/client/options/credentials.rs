@@ -1,6 +1,5 @@
 //! Secrets that expire.
 
-use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +45,7 @@ impl Provider {
         mut expires: Instant,
         within: Duration,
         report: impl Fn(Error),
-    ) -> Infallible {
+    ) -> ! {
         let halfway = |expires: Instant| {
             (expires.saturating_duration_since(Instant::now()) / 2).max(MIN_INTERVAL)
         };

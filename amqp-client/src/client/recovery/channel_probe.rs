@@ -1,8 +1,6 @@
 //! Raises the [budget of channels](ChannelBudget) when callers lack one. The broker's limit covers
 //! all connections, so a connection that carries nothing else can find out how many are free.
 
-use std::convert::Infallible;
-
 use tokio::time::{sleep, timeout};
 
 use crate::api::{Channel, Connection};
@@ -12,10 +10,7 @@ use crate::client::session::pool::{COUNT_LAG, ChannelBudget, Lack, Probing};
 use crate::config::ConnectOptions;
 
 /// `connect` leads to the node of the main connection.
-pub(super) async fn find_channels(
-    connections: &Connections,
-    connect: &ConnectOptions,
-) -> Infallible {
+pub(super) async fn find_channels(connections: &Connections, connect: &ConnectOptions) -> ! {
     let budget: &ChannelBudget = &connections.channel_budget;
     let mut backoff = Backoff::slow();
     loop {

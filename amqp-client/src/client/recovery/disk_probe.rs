@@ -1,8 +1,6 @@
 //! Finds out when a broker that is [low on disk space](LowDisk) takes publishes again. The application's own publishes
 //! cannot show that: they may get no confirm, and a service that is not ready may have nothing to publish.
 
-use std::convert::Infallible;
-
 use amqp_codec::ShortStr;
 use tokio::time::sleep;
 
@@ -24,7 +22,7 @@ impl Drop for Release<'_> {
 }
 
 /// Calls `report` whenever publishes begin or cease to wait.
-pub(super) async fn watch_disk(pool: &Pool, report: impl Fn()) -> Infallible {
+pub(super) async fn watch_disk(pool: &Pool, report: impl Fn()) -> ! {
     loop {
         let release = Release(&pool.low_disk);
         let Refusal { reason, exchange } = pool.low_disk.begun().await;

@@ -1,6 +1,5 @@
 //! What every open connection needs, and the connections beside the main one.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -147,11 +146,7 @@ async fn close_as_expired(pool: &Pool, closed: &Closed) {
 }
 
 /// Opens the second connection when it is wanted, and keeps it. `connect` leads to the node of the main connection.
-pub(super) async fn keep_second(
-    parts: &Parts,
-    session: &Session,
-    connect: &ConnectOptions,
-) -> Infallible {
+pub(super) async fn keep_second(parts: &Parts, session: &Session, connect: &ConnectOptions) -> ! {
     let mut backoff = parts.connections.options.connect_backoff();
     let mut was_lost: bool = false;
     loop {
@@ -210,11 +205,7 @@ async fn wait_for_main(main: &Pool) {
 }
 
 /// Opens the spare connection when it is wanted, and closes it when nobody uses it.
-pub(super) async fn keep_spare(
-    parts: &Parts,
-    session: &Session,
-    connect: &ConnectOptions,
-) -> Infallible {
+pub(super) async fn keep_spare(parts: &Parts, session: &Session, connect: &ConnectOptions) -> ! {
     let mut backoff = parts.connections.options.connect_backoff();
     let losses = &parts.connections.quarantine.losses;
     loop {

@@ -1,6 +1,5 @@
 //! Calls the handler of a worker or server, and notices if its calls no longer end.
 
-use std::convert::Infallible;
 use std::fmt::Display;
 use std::future::pending;
 use std::pin::pin;
@@ -78,7 +77,7 @@ impl Calls {
 
     /// Warns once for each time that calls are running, and none ends for minutes. Each further
     /// warning takes twice as long, so that a worker for long jobs soon falls silent.
-    pub(super) async fn warn_of_standstills(&self, queue: &str) -> Infallible {
+    pub(super) async fn warn_of_standstills(&self, queue: &str) -> ! {
         if self.time_limit.is_some() {
             pending::<!>().await;
         }

@@ -15,7 +15,6 @@
 //! leave. A quorum queue counts that against each message, but may expire without a consumer. So
 //! there the next consumer holds only one message, which is saved if its count gets too high.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -218,7 +217,7 @@ impl Outage {
     }
 
     /// Ends each outage that has no message left for a probe.
-    pub(super) async fn end_when_idle(&self) -> Infallible {
+    pub(super) async fn end_when_idle(&self) -> ! {
         let due = || self.next_probe().map(|next| next.due);
         loop {
             self.has_begun.notified().await;

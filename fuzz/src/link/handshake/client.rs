@@ -1,7 +1,5 @@
 //! The script of the client.
 
-use std::convert::Infallible;
-
 use amqp_codec::connection::{Open, OpenOk, SecureOk, Start, StartOk, Tune, TuneOk};
 use amqp_codec::link::Wanted;
 use amqp_codec::link::handshake::{ClientHandshake, ClientStep, HandshakeError, Negotiated};
@@ -60,7 +58,7 @@ pub fn run(mut choices: Choices<'_>) {
     dialog.fails(error);
 }
 
-fn script(dialog: &mut Client<'_>, settings: &Settings) -> Result<Infallible, HandshakeError> {
+fn script(dialog: &mut Client<'_>, settings: &Settings) -> Result<!, HandshakeError> {
     if let len @ 256.. = settings.virtual_host.len() {
         return Err(HandshakeError::VirtualHost(TooLong { len }));
     }

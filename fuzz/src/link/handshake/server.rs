@@ -1,7 +1,5 @@
 //! The script of the server.
 
-use std::convert::Infallible;
-
 use amqp_codec::connection::{Close, OpenOk, Secure, Start, StartOk, Tune};
 use amqp_codec::link::handshake::{HandshakeError, Negotiated, ServerHandshake, ServerStep};
 use amqp_codec::{Frame, Method, MethodId, ReplyCode, Table};
@@ -52,7 +50,7 @@ pub fn run(mut choices: Choices<'_>) {
     dialog.fails(error);
 }
 
-fn script(dialog: &mut Server<'_>, settings: &Settings) -> Result<Infallible, HandshakeError> {
+fn script(dialog: &mut Server<'_>, settings: &Settings) -> Result<!, HandshakeError> {
     let login: StartOk<'static> = start(dialog, settings)?;
     decide_login(dialog, login)?;
     negotiate(dialog, settings.proposal)?;

@@ -4,7 +4,6 @@ mod left_out;
 mod repetition;
 mod report;
 
-use std::convert::Infallible;
 use std::io::{self, Write};
 use std::process::ExitCode;
 use std::time::Instant;
@@ -268,7 +267,7 @@ fn finish(
     }
 }
 
-async fn tick(search: &Search<'_>) -> Infallible {
+async fn tick(search: &Search<'_>) -> ! {
     loop {
         tokio::time::sleep(TICK).await;
         let findings = search.findings.borrow();

@@ -6,7 +6,6 @@ mod pinned;
 mod report;
 mod results;
 
-use std::convert::Infallible;
 use std::io::{self, Write};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -454,7 +453,7 @@ fn unchecked(arguments: &FuzzArguments, findings: &Findings) -> Option<&'static 
     }
 }
 
-async fn tick(fuzzer: &Fuzzer<'_>) -> Infallible {
+async fn tick(fuzzer: &Fuzzer<'_>) -> ! {
     loop {
         tokio::time::sleep(TICK).await;
         let findings = fuzzer.findings.borrow();

@@ -1,7 +1,6 @@
 //! One generated conversation on sockets, and the clean-up after it.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -154,7 +153,7 @@ impl Conversation {
     }
 
     /// Serves the connections of a broker that is about to be killed.
-    async fn listen(&mut self) -> Infallible {
+    async fn listen(&mut self) -> ! {
         while !self.workload.is_over() {
             self.sockets.transfer(&mut self.workload).await;
             self.act();

@@ -1,7 +1,6 @@
 //! How far a run is, on standard error: a bar on a terminal, and lines anywhere else.
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
 
@@ -57,7 +56,7 @@ impl Progress {
         }
     }
 
-    pub(crate) async fn tick(&self) -> Infallible {
+    pub(crate) async fn tick(&self) -> ! {
         loop {
             tokio::time::sleep(TICK).await;
             self.show();

@@ -1,6 +1,5 @@
 //! The control: a fresh bare connection to the client's node, which uses the queue of a lane.
 
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use amqp_client::{Consume, Error, Message, Outcome, QueueDeclare};
@@ -21,7 +20,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 const ATTEMPT: Duration = Duration::from_secs(3);
 
 /// Runs beside one lap of the lane. Notes in `stopped` for how long the control has not succeeded.
-pub(super) async fn judge(lane: &Lane, stopped: &mut Option<Duration>) -> Infallible {
+pub(super) async fn judge(lane: &Lane, stopped: &mut Option<Duration>) -> ! {
     let began = Instant::now();
     // The control's lead, and the further lead that a known fault explains.
     let (mut lead, mut known) = (Duration::ZERO, Duration::ZERO);

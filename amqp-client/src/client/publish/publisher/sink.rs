@@ -1,7 +1,6 @@
 //! A `Sink` and `Stream` adapter for a publisher.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker, ready};
@@ -178,11 +177,7 @@ impl PublishSink {
     }
 
     /// Waits until the number of running publishes is below `fewer_than`.
-    fn poll_running(
-        &mut self,
-        fewer_than: usize,
-        cx: &Context<'_>,
-    ) -> Poll<Result<(), Infallible>> {
+    fn poll_running(&mut self, fewer_than: usize, cx: &Context<'_>) -> Poll<Result<(), !>> {
         store_waker(&self.wakers.sender, cx.waker());
         self.collect();
         match self.running.len() < fewer_than {
@@ -193,15 +188,15 @@ impl PublishSink {
 }
 
 impl Sink<Publication> for PublishSink {
-    type Error = Infallible;
+    type Error = !;
 
-    fn poll_ready(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), !>> {
         ready!(self.poll_yield(&self.sender_yielding, cx));
         let limit = self.concurrency;
         self.poll_running(limit, cx)
     }
 
-    fn start_send(mut self: Pin<&mut Self>, publication: Publication) -> Result<(), Infallible> {
+    fn start_send(mut self: Pin<&mut Self>, publication: Publication) -> Result<(), !> {
         let unread = self.outcomes.len();
         self.start(publication);
         // If the reader last polled while the `JoinSet` was empty, no waker may be registered. `collect` registers the
@@ -215,11 +210,11 @@ impl Sink<Publication> for PublishSink {
         Ok(())
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), !>> {
         self.poll_running(1, cx)
     }
 
-    fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), !>> {
         if !std::mem::replace(&mut self.is_closed, true) {
             self.wakers.clone().wake();
         }

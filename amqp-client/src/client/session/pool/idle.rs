@@ -2,7 +2,6 @@
 //! serves the next caller without a round trip.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use amqp_codec::ShortStr;
@@ -131,7 +130,7 @@ impl Pool {
     }
 
     /// Closes each channel when it has lingered for long enough.
-    pub(in crate::client) async fn close_lingering(&self) -> Infallible {
+    pub(in crate::client) async fn close_lingering(&self) -> ! {
         let is_over = |since: Instant, idle: &Idle| idle.lingers() && since.elapsed() >= LINGER;
         loop {
             match self.idle.next_end_of_lingering() {
