@@ -91,7 +91,7 @@ const OUTAGES: Family = Family {
     properties: &[Ordinary, SingleActive, Expires, Limit0, Limit1, Limit2],
     stated: &[Stated::All, Stated::Nothing, Stated::AllButPolicy],
     interfaces: &[Worker, Batches],
-    events: &[Outage, Outage2Cuts, Outage4Cuts, OutageTimeouts],
+    events: &[Outage, Outage1Cut, Outage2Cuts, Outage4Cuts, OutageTimeouts],
     ..NARROW
 };
 
@@ -231,7 +231,7 @@ fn event_fits(world: World) -> bool {
     match world.event {
         Calm => true,
         // A subscription has no way to say that its database is down.
-        Outage | Outage2Cuts | Outage4Cuts | OutageTimeouts => {
+        Outage | Outage1Cut | Outage2Cuts | Outage4Cuts | OutageTimeouts => {
             matches!(world.interface, Worker | Batches | Get)
         }
         Stop | Cut | LongJob => is_consumer,

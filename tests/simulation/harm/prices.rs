@@ -53,10 +53,11 @@ pub(crate) static PRICES: &[Price] = &[
     },
     Price {
         name: "order-in-outage",
-        reason: "In an outage, a message that has failed twice goes to the end of a queue that the \
-                 topology does not describe. That queue looks like one with a limit of 2.",
+        reason: "After an interruption in an outage, a worker holds one message, and then replaces \
+                 its consumer. An unstated single active consumer looks like a queue whose low limit \
+                 would drop the whole prefetch.",
         harms: &[Harm::Reorders],
-        applies: |world| world.stated == Stated::Nothing && world.outage_cuts().count() >= 2,
+        applies: |world| world.stated == Stated::Nothing && world.outage_cuts().count() > 0,
     },
     Price {
         name: "order-at-low-start",

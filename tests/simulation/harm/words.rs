@@ -142,7 +142,8 @@ words! {
         Often = "often",
         /// The handler's database is down for the first 30 seconds.
         Outage = "outage",
-        /// An outage in which the program loses its connections twice.
+        /// An outage in which the program loses its connections.
+        Outage1Cut = "outage-1-cut",
         Outage2Cuts = "outage-2-cuts",
         Outage4Cuts = "outage-4-cuts",
         /// An outage of two minutes, with a consumer timeout of 8 seconds.

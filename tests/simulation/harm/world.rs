@@ -120,7 +120,7 @@ impl World {
     /// For how long after the start the handler's database is down.
     pub(crate) fn outage(self) -> Duration {
         match self.event {
-            Event::Outage | Event::Outage2Cuts | Event::Outage4Cuts => OUTAGE,
+            Event::Outage | Event::Outage1Cut | Event::Outage2Cuts | Event::Outage4Cuts => OUTAGE,
             Event::OutageTimeouts => OUTAGE * 4,
             _ => Duration::ZERO,
         }
@@ -129,6 +129,7 @@ impl World {
     /// The times after the start at which the program loses its connections in an outage.
     pub(crate) fn outage_cuts(self) -> impl Iterator<Item = Duration> {
         let cuts = match self.event {
+            Event::Outage1Cut => 1,
             Event::Outage2Cuts => 2,
             Event::Outage4Cuts => 4,
             _ => 0,
