@@ -6,3 +6,4 @@ mod copies;
 mod crashes;
 mod giving_back;
 mod ordinary;
+mod questions;

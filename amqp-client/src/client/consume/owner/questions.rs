@@ -1,5 +1,7 @@
 //! Asks the broker what the topology does not say about the queue.
 
+use tokio::time::timeout;
+
 use super::Owner;
 use crate::api::Consume;
 use crate::client::consume::acks::Acks;
@@ -10,9 +12,10 @@ use crate::declare::QueueDeclare;
 use crate::error::Error;
 
 impl Owner {
-    /// Asks for the type of the queue, unless it is known whether that counts deliveries.
+    /// Asks for the type of the queue, unless that would add nothing to the facts.
     pub(super) async fn ask_type(&self) {
-        if self.feed.facts(self.stated()).counts_deliveries == Fact::Unknown {
+        let facts = self.feed.facts(self.stated());
+        if facts.counts_deliveries == Fact::Unknown || facts.auto_delete == Fact::Unknown {
             let answer =
                 stream::ask_queue_type(&self.shared, &self.bookmark.pool, self.feed.queue());
             let queue_type = answer.await.unwrap_or(None);
@@ -24,6 +27,10 @@ impl Owner {
     /// Whether the broker's answers show that the guard's suspect is none: the queue counts nothing,
     /// or it has a single active consumer, for which the count is too low.
     pub(super) async fn clears_suspect(&mut self, source: &Source) -> bool {
+        // The reader stands still meanwhile, so no question may wait for a channel.
+        if !self.bookmark.pool.has_free_channel() {
+            return false;
+        }
         self.ask_type().await;
         let mut limit = source.limit(self.stated());
         if limit.facts.counts_deliveries != Fact::Yes || limit.facts.single_active != Fact::Unknown
@@ -42,7 +49,7 @@ impl Owner {
     }
 
     /// Starts a second consumer, which a quorum queue does not count while it waits for its turn. In
-    /// any other case that consumer gets a message, so it stays as the owner's `probe`.
+    /// any other case that consumer may get a message, so it stays as the owner's `probe`.
     async fn is_single_active(&mut self) -> Result<bool, Error> {
         let pool = &self.bookmark.pool;
         let name = self.shared.topology.name(self.feed.queue())?;
@@ -62,6 +69,11 @@ impl Owner {
             .channel
             .queue_declare(QueueDeclare::new(name).passive())
             .await?;
+        // The probe must get none of the messages that the isolation requeues.
+        if let Some(consumer) = &probe.consumer {
+            consumer.cancel_once();
+            let _ = timeout(self.shared.options.call_deadline(), consumer.ended()).await;
+        }
         Ok(self.probe.take_if(|_| found.consumer_count == 1).is_some())
     }
 }

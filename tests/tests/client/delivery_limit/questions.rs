@@ -1,0 +1,88 @@
+//! What the client asks the broker about a queue that its topology does not describe.
+
+use std::future::pending;
+
+use amqp_broker::Version;
+use amqp_client::Overflow;
+use amqp_client::prelude::*;
+use tokio::time::{sleep, timeout};
+
+use super::backlog::Queue::*;
+use super::backlog::*;
+use crate::consuming::queue::number;
+use crate::support::*;
+
+#[tokio::test(start_paused = true)]
+async fn a_stopping_worker_gives_unread_messages_back_to_an_undeclared_quorum_queue() {
+    let backlog = Backlog::new(Version::V4_3, quorum("work")).await;
+    backlog.fill(0..20);
+    let client = backlog.client(Unstated).await;
+    let worker = client.worker("work").concurrency(1).prefetch(20);
+    let handler = |_| pending::<Result<(), HandlerError>>();
+
+    let run = worker.run(handler, sleep(ms(1000)));
+    timeout(ms(3000), run).await.unwrap_err();
+    assert_eq!(backlog.ready("work").len(), 19);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_with_a_single_channel_asks_nothing() {
+    let backlog = Backlog::new(Version::V4_3, quorum("work")).await;
+    backlog.fill(0..20);
+    backlog.fail(20, 6).await;
+    let options = ClientOptions::new(ConnectOptions::new().channel_max(1));
+    let client = connect(over_pipes(options, backlog.broker.clone())).await;
+
+    let mut messages = client.consume_tx(Consume::new("work")).await.unwrap();
+    assert!(timeout(ms(1000), messages.next()).await.unwrap().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_isolation_counts_once_against_a_good_message() {
+    let backlog = Backlog::new(Version::V4_0, quorum("work")).await;
+    backlog.fill(0..2);
+    backlog.fail(2, 6).await;
+    let client = backlog.client(Unstated).await;
+    let limit = QueueDeclare::new("work").durable().delivery_limit(20);
+    let topology = Topology::new().queue(limit).passive();
+    client.declare(topology).await.unwrap();
+
+    let mut messages = consume(&client, "work").await;
+    let mut counts = Vec::new();
+    for _ in 0..2 {
+        let message = messages.next().await.unwrap();
+        counts.push(
+            message
+                .header("x-delivery-count")
+                .unwrap()
+                .as_u64()
+                .unwrap(),
+        );
+        message.ack();
+    }
+    assert_eq!(counts, [6, 7]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stall_heeds_a_single_active_consumer_that_is_declared_late() {
+    let declare = QueueDeclare::new("work").durable().single_active_consumer();
+    let backlog = Backlog::new(Version::V4_3, declare.clone()).await;
+    let client = backlog.client(Unstated).await;
+    let consume = Consume::new("work").prefetch(0);
+    let consume = consume.budget(10_000, Overflow::StallConnection);
+    let mut messages = client.consume(consume).await.unwrap();
+    backlog.fill(0..1);
+    messages.next().await.unwrap().ack();
+    let topology = Topology::new().queue(declare);
+    client.declare(topology).await.unwrap();
+
+    backlog.fill(1..2000);
+    sleep(ms(1000)).await;
+    // This call waits behind the unread messages.
+    _ = timeout(ms(1000), client.queue_length("work")).await;
+    for expected in 1..2000 {
+        let message = messages.next().await.unwrap();
+        assert_eq!(number(message.body()), expected);
+        message.ack();
+    }
+}
