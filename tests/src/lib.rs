@@ -9,6 +9,7 @@
 //! - [`pki`]: certificate authorities and certificates.
 //! - [`Log`]: captures what the client logs.
 //! - [`process`]: runs a test in a process of its own, to measure its memory.
+//! - [`programs`]: finds an example or a tool that cargo has built.
 //! - [`wire`]: the framed connection that `peer` and `raw` share: sending, waiting with a deadline, the transcript.
 //!
 //! A failure panics with what was expected, what was received instead, and the last lines of the transcript.
@@ -23,6 +24,7 @@ pub mod log;
 pub mod peer;
 pub mod pki;
 pub mod process;
+pub mod programs;
 pub mod proxy;
 mod queue;
 pub mod rabbitmq;

@@ -1,22 +1,19 @@
 //! Runs the RabbitMQ tutorials in `amqp-client/examples` on the in-memory broker and on RabbitMQ, and compares their output.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use std::path::PathBuf;
 use std::process::Command;
 
-use amqp_tests::{Broker, Version};
+use amqp_tests::{Broker, Version, programs};
 
 /// Runs a tutorial to its end, and returns its output by lines.
 fn run(name: &str, url: Option<&str>) -> Vec<String> {
-    let test = std::env::current_exe().unwrap();
-    let target: PathBuf = test.parent().unwrap().with_file_name("examples");
-    let mut command = Command::new(target.join(name));
+    let program = programs::find(&format!("examples/{name}"))
+        .expect("run `cargo build -p amqp-client --examples`");
+    let mut command = Command::new(program);
     command
         .env_remove("AMQP_URL")
         .envs(url.map(|url| ("AMQP_URL", url)));
-    let output = command.output().unwrap_or_else(|error| {
-        panic!("{name}: {error}; run `cargo build -p amqp-client --examples`")
-    });
+    let output = command.output().unwrap();
     assert!(
         output.status.success(),
         "{name}: {}",

@@ -50,13 +50,13 @@ async fn passes_each_must_check_that_rabbitmq_passes() {
 #[tokio::test]
 async fn random_conversations_lose_no_message() {
     let (_broker, _, gateway) = crate::start(SHARED_NAMES).await;
-    let test = std::env::current_exe().unwrap();
-    let program = test.parent().unwrap().with_file_name("amqp-conformance");
+    let program = amqp_tests::programs::find("amqp-conformance")
+        .expect("run `cargo build -p amqp-conformance`");
     let output = tokio::process::Command::new(program)
         .args(["fuzz", &gateway.uri(), "--seed=12", "--conversations=16"])
         .kill_on_drop(true)
         .output();
-    let output = output.await.expect("run `cargo build -p amqp-conformance`");
+    let output = output.await.unwrap();
     assert!(
         output.status.success(),
         "{}",
