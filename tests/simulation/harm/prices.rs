@@ -71,12 +71,17 @@ pub(crate) static PRICES: &[Price] = &[
     Price {
         name: "excess-at-low-start",
         reason: "The messages of a low start come on top of the prefetch, so a fault counts against \
-                 a few more. With a limit of 1, the second fault drops them. Without that start, \
-                 one crashing message would take the whole prefetch with it at any limit.",
+                 a few more. A limit of 0 drops them at once, and a limit of 1 at the second fault. \
+                 Without that start, one crashing message would take the whole prefetch with it at \
+                 any limit.",
         harms: &[Harm::LosesMessages, Harm::Sidelines, Harm::Slows],
         applies: |world| {
-            let repeats_fault = matches!(world.event, Event::Crash | Event::AllSlow);
-            starts_low(world) && world.property == Property::Limit1 && repeats_fault
+            let exceeds_limit = matches!(
+                (world.property, world.event),
+                (Property::Limit0, Event::Outage1Cut)
+                    | (Property::Limit1, Event::Crash | Event::AllSlow)
+            );
+            starts_low(world) && exceeds_limit
         },
     },
     Price {
