@@ -163,22 +163,16 @@ pub(super) enum Saving {
 /// Whether the broker says that the queue is gone, or that it is a classic one. There the count of
 /// a message is only a header from its publisher.
 async fn cannot_drop(shared: &ConsumeState, queue: &ShortStr<'static>) -> bool {
-    match ask_type(shared, queue).await {
-        Ok(queue_type) => queue_type == Some(QueueType::Classic),
-        Err(error) => ErrorClass::of(&error) == ErrorClass::Gone,
-    }
-}
-
-pub(super) async fn ask_type(
-    shared: &ConsumeState,
-    queue: &ShortStr<'static>,
-) -> Result<Option<QueueType>, Error> {
     let reading = (MethodId::BASIC_CONSUME, queue.clone());
     let ask = |pool: Arc<Pool>| async move { stream::ask_queue_type(shared, &pool, queue).await };
     let connections = &shared.connections;
-    connections
+    match connections
         .on_connection(Route::Reading(&reading), ask)
         .await
+    {
+        Ok(queue_type) => queue_type == Some(QueueType::Classic),
+        Err(error) => ErrorClass::of(&error) == ErrorClass::Gone,
+    }
 }
 
 /// Acks each message whose copy is confirmed, and takes it out of `messages`. Is cancel safe.

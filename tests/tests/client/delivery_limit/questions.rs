@@ -12,17 +12,22 @@ use super::backlog::*;
 use crate::consuming::queue::number;
 use crate::support::*;
 
+/// A question needs a channel, and one above the user's limit would cost the running calls their acks.
 #[tokio::test(start_paused = true)]
-async fn a_stopping_worker_gives_unread_messages_back_to_an_undeclared_quorum_queue() {
-    let backlog = Backlog::new(Version::V4_3, quorum("work")).await;
-    backlog.fill(0..20);
-    let client = backlog.client(Unstated).await;
-    let worker = client.worker("work").concurrency(1).prefetch(20);
-    let handler = |_| pending::<Result<(), HandlerError>>();
+async fn a_stopping_worker_asks_nothing_and_keeps_the_consumer_of_an_unknown_queue() {
+    let passive = Topology::new().queue(quorum("work")).passive();
+    for (topology, given_back) in [(passive, 19), (Topology::new(), 0)] {
+        let backlog = Backlog::new(Version::V4_3, quorum("work")).await;
+        backlog.fill(0..20);
+        let client = backlog.client(Unstated).await;
+        client.declare(topology).await.unwrap();
+        let worker = client.worker("work").concurrency(1).prefetch(20);
+        let handler = |_| pending::<Result<(), HandlerError>>();
 
-    let run = worker.run(handler, sleep(ms(1000)));
-    timeout(ms(3000), run).await.unwrap_err();
-    assert_eq!(backlog.ready("work").len(), 19);
+        let run = worker.run(handler, sleep(ms(1000)));
+        timeout(ms(3000), run).await.unwrap_err();
+        assert_eq!(backlog.ready("work").len(), given_back);
+    }
 }
 
 #[tokio::test(start_paused = true)]

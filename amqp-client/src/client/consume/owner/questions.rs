@@ -15,7 +15,8 @@ impl Owner {
     /// Asks for the type of the queue, unless that would add nothing to the facts.
     pub(super) async fn ask_type(&self) {
         let facts = self.feed.facts(self.stated());
-        if facts.counts_deliveries == Fact::Unknown || facts.auto_delete == Fact::Unknown {
+        let is_answered = self.feed.read(|life| life.answers.queue_type.is_some());
+        if !is_answered && [facts.counts_deliveries, facts.auto_delete].contains(&Fact::Unknown) {
             let answer =
                 stream::ask_queue_type(&self.shared, &self.bookmark.pool, self.feed.queue());
             let queue_type = answer.await.unwrap_or(None);
