@@ -251,6 +251,27 @@ async fn lost_connections_in_an_outage_cost_no_message() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_worker_with_a_single_channel_goes_on_at_once_after_an_interrupted_outage() {
+    for version in VERSIONS {
+        let stage = Simulated::with(version, Quorum, |queue| queue, |options| options).await;
+        stage.fill(0..20);
+        let options = ClientOptions::new(ConnectOptions::new().channel_max(1));
+        let client = connect(over_pipes(options, stage.broker.clone())).await;
+        let database = Database::default();
+        database.set_down(true);
+        let worker = client.worker("work").dead_letter_failures();
+        let _running = database.serve(worker, Way::Alone).await;
+        sleep(2 * SECOND).await;
+        cut(&stage.broker);
+        sleep(5 * SECOND).await;
+
+        database.set_down(false);
+        sleep(10 * SECOND).await;
+        assert_eq!(database.distinct_rows(), Vec::from_iter(0..20), "{version}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_long_call_after_an_outage_leaves_the_worker_its_consumer() {
     let stage = Simulated::new(Classic).await;
     stage.fill(0..2);

@@ -135,7 +135,11 @@ impl Owner {
             return Some(Step::Ended(end));
         }
 
-        if self.successor.is_none() && !self.start_successor(old).await {
+        // Without a free channel, the next consumer may have to wait for the close of this one.
+        let needs_old_channel = placeholder.is_none()
+            && old.committer.is_none()
+            && !self.bookmark.pool.has_free_channel();
+        if self.successor.is_none() && (needs_old_channel || !self.start_successor(old).await) {
             self.feed.advance(Trigger::ConsumerEnded);
         }
         drop(placeholder);
