@@ -368,7 +368,7 @@ pub(crate) fn as_return_number(value: &Value<'_>) -> Option<u64> {
 const CC: ShortStr<'static> = ShortStr::from_static("CC");
 const BCC: ShortStr<'static> = ShortStr::from_static("BCC");
 
-fn is_expiration(millis: &[u8]) -> bool {
+pub(crate) fn is_expiration(millis: &[u8]) -> bool {
     let digits = millis.iter().all(u8::is_ascii_digit);
     let number = std::str::from_utf8(millis)
         .ok()

@@ -87,6 +87,8 @@ pub enum ClientEvent {
     /// - The retention of a stream has removed unread messages.
     /// - A worker on a stream has stopped, and could not park a failed message.
     /// - A retry queue or parked queue that a worker has declared has vanished.
+    /// - [`FireAndForget`](crate::client::FireAndForget) has sent a message for a queue that is not
+    ///   restored, or whose binding is not.
     ///
     /// With `no_ack`, a delivery that follows the broker's cancel is dropped without this event,
     /// like the rest of its deleted queue.
@@ -99,7 +101,8 @@ pub enum ClientEvent {
     /// but it logs no warning and reports no loss.
     #[non_exhaustive]
     MessagesLost {
-        /// The queue of the subscription, or the one that has vanished.
+        /// The queue of the subscription, or the one that has vanished or missed messages. For a
+        /// missing binding between two exchanges, this is the exchange behind it.
         queue: ShortStr<'static>,
         /// The number of messages. `None` if the broker may have removed some, and does not say how many.
         /// For a stream this is an upper bound: it counts offsets, and some hold the broker's own records.
@@ -180,7 +183,7 @@ impl ClientEvent {
             }
             ClientEvent::Closed => tracing::info!("the client is closed"),
             ClientEvent::MessagesLost { queue, count } => {
-                tracing::warn!(queue = %OneLine(queue), count, "a subscription has lost messages, or may have");
+                tracing::warn!(queue = %OneLine(queue), count, "messages are lost, or may be");
             }
             ClientEvent::MessageTooLarge { queue, message } => {
                 tracing::warn!(queue = %OneLine(queue), error = %message, "a delivery was skipped");

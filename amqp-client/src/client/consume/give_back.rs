@@ -16,7 +16,6 @@ use super::delivery_limit::{DeliveryLimit, Occasion, Way};
 use super::entrance::Entrance;
 use super::feed::{Source, Unsaved};
 use super::state::ConsumeState;
-use super::stream;
 use crate::api::Consumer;
 use crate::client::broker_errors::ErrorClass;
 use crate::client::session::connections::Route;
@@ -164,7 +163,7 @@ pub(super) enum Saving {
 /// a message is only a header from its publisher.
 async fn cannot_drop(shared: &ConsumeState, queue: &ShortStr<'static>) -> bool {
     let reading = (MethodId::BASIC_CONSUME, queue.clone());
-    let ask = |pool: Arc<Pool>| async move { stream::ask_queue_type(shared, &pool, queue).await };
+    let ask = |pool: Arc<Pool>| async move { shared.topology.ask_queue_type(&pool, queue).await };
     let connections = &shared.connections;
     match connections
         .on_connection(Route::Reading(&reading), ask)

@@ -3,15 +3,19 @@
 //! A message normally goes to a channel in transaction mode at once. From the first one that
 //! [needs a confirm](confirmed), the client keeps the messages instead. At the commit they follow
 //! the others, so each queue gets its messages in order.
+//!
+//! Two kinds of message need a confirm only for the time being: one on an unknown route until a
+//! second follows, and those for a quorum queue that is not stated until there are too many to keep.
+//! They then go to the channel after all.
 
-use std::future::poll_fn;
+use std::future::{poll_fn, ready};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::{Transactions, warn_if_no_rollback};
 use crate::api::{Committed, TxChannel};
 use crate::client::publish::commit::Uncommitted;
-use crate::client::publish::confirmed;
+use crate::client::publish::confirmed::{self, WithConfirms};
 use crate::client::publish::failure::{FailureReason, NotSentReason};
 use crate::client::publish::full_queues::{FullQueues, Part};
 use crate::client::publish::held::Held;
@@ -19,6 +23,7 @@ use crate::client::publish::publisher::Publisher;
 use crate::client::publish::state::PublishState;
 use crate::client::session::connections::Route;
 use crate::client::session::pool::{Pool, PublishChannel};
+use crate::client::topology::commit_route::CommitRoute;
 use crate::client::topology::hold_for::HoldFor;
 use crate::driver::{Patience, Yielding};
 use crate::error::{Closed, CommitError, Error, NotSent};
@@ -26,7 +31,7 @@ use crate::message::{IdOrigin, Publication};
 use crate::proto::Behaviour;
 
 pub(super) struct Open {
-    /// `None` if all messages get confirms. Their commit needs a channel of its own, and would wait
+    /// Is not opened while all messages get confirms. Their commit needs a channel of its own, and would wait
     /// for ever if other transactions held all channels.
     pub(super) channel: Option<PublishChannel<TxChannel>>,
     pub(super) route: Route<'static>,
@@ -38,6 +43,10 @@ pub(super) struct Open {
     limited: Part,
     /// The messages that wait for the commit, for a confirm or because the broker may not roll back.
     held: Held,
+    /// The route of all messages together.
+    commit_route: CommitRoute,
+    /// Whether there have been too many messages to keep.
+    is_too_large: bool,
 }
 
 /// A commit owns its state, because it can go on without its caller.
@@ -52,32 +61,31 @@ impl Open {
     pub(super) async fn new(
         client: &PublishState,
         route: Route<'static>,
-        first: &Publication,
     ) -> Result<Self, FailureReason> {
-        let open = |pool: Arc<Pool>| async move {
-            let channel = match client.topology.may_reach_quorum(first) {
-                true => None,
-                false => Some(pool.tx_channel().await?),
-            };
-            let broker = pool.connection.broker();
-            Ok::<_, Error>(Open {
-                channel,
-                route,
-                broker,
-                pool,
-                sent: Uncommitted::default(),
-                limited: Part::without_acks(broker),
-                held: Held::default(),
-            })
-        };
-        let opened = client.connections.on_connection(route, open).await;
-        opened.map_err(|error| client.why_no_channel(error))
+        let connected = client
+            .connections
+            .on_connection(route, |pool| ready(Ok::<_, Error>(pool)));
+        let pool = connected
+            .await
+            .map_err(|error| client.why_no_channel(error))?;
+        let broker = pool.connection.broker();
+        Ok(Open {
+            channel: None,
+            route,
+            broker,
+            pool,
+            sent: Uncommitted::default(),
+            limited: Part::without_acks(broker),
+            held: Held::default(),
+            commit_route: CommitRoute::default(),
+            is_too_large: false,
+        })
     }
 
     /// Leaves the channel to the next transaction, unless closing it has to discard messages.
-    pub(super) fn give_back(mut self) {
+    pub(super) fn give_back(&mut self) {
         if let Some(channel) = self.channel.take()
-            && self.is_empty()
+            && self.sent.is_empty()
         {
             self.pool.give_back_tx(channel);
         }
@@ -103,25 +111,88 @@ impl Open {
         publication: &Publication,
         origin: IdOrigin,
     ) -> Result<(), FailureReason> {
-        let Some(channel) = &self.channel else {
+        let earlier = if self.is_empty() {
+            CommitRoute::default()
+        } else {
+            self.commit_route
+        };
+        let route = match earlier {
+            CommitRoute::StatedQuorum => earlier,
+            _ => earlier.max(client.topology.commit_route(publication).await),
+        };
+        self.is_too_large = !self.is_empty() && (self.is_too_large || self.held.is_full());
+
+        if self.needs_confirms(route, 1) {
+            self.check(publication)?;
+            self.hold(publication, origin).await?;
+        } else {
+            self.add_to_transaction(client, publication, origin).await?;
+        }
+        self.commit_route = route;
+        Ok(())
+    }
+
+    /// Whether the kept messages and `further` ones get confirms, if all together have this route.
+    fn needs_confirms(&self, route: CommitRoute, further: usize) -> bool {
+        match route {
+            CommitRoute::NoQuorum => false,
+            CommitRoute::Unknown => {
+                self.sent.is_empty() && self.held.messages().len() + further == 1
+            }
+            CommitRoute::AnsweredQuorum => !self.is_too_large,
+            CommitRoute::StatedQuorum => true,
+        }
+    }
+
+    async fn add_to_transaction(
+        &mut self,
+        client: &PublishState,
+        publication: &Publication,
+        origin: IdOrigin,
+    ) -> Result<(), FailureReason> {
+        if self.channel.is_none() {
+            Box::pin(self.open_channel(client)).await?;
+        }
+        warn_if_no_rollback(self.broker);
+        // A channel that has ended need not wait for the disk.
+        if !self.broker.rolls_back || !self.held.is_empty() || self.pool.low_disk.is_low() {
+            self.check(publication)?;
+        }
+        let Some(channel) = self.channel.as_ref().filter(|_| self.broker.rolls_back) else {
             return self.hold(publication, origin).await;
         };
-        warn_if_no_rollback(self.broker);
-        let is_held = !self.broker.rolls_back
-            || !self.held.is_empty()
-            || client.topology.may_reach_quorum(publication);
-        // A channel that has ended need not wait for the disk.
-        if is_held || channel.low_disk.is_low() {
-            channel.check(publication).map_err(NotSent::Usage)?;
-        }
-        if is_held {
-            return self.hold(publication, origin).await;
-        }
 
+        while let Some(first) = self.held.messages().front() {
+            first.send(client, channel).await?;
+            self.sent.add(&first.publication);
+            self.limited.add(client, &first.publication);
+            self.held.remove_first();
+        }
         (client.send_unconfirmed(channel, publication, HoldFor::Missing)).await?;
         self.sent.add(publication);
         self.limited.add(client, publication);
         Ok(())
+    }
+
+    /// Nothing has been sent yet, so the channel can be on a later connection.
+    async fn open_channel(&mut self, client: &PublishState) -> Result<(), FailureReason> {
+        let open =
+            |pool: Arc<Pool>| async move { Ok::<_, Error>((pool.tx_channel().await?, pool)) };
+        let opened = client.connections.on_connection(self.route, open).await;
+        let (channel, pool) = opened.map_err(|error| client.why_no_channel(error))?;
+        self.broker = pool.connection.broker();
+        self.pool = pool;
+        self.channel = Some(channel);
+        Ok(())
+    }
+
+    /// Fails if the channel has ended, or can never send this message.
+    fn check(&self, publication: &Publication) -> Result<(), NotSent> {
+        let checked = self
+            .channel
+            .as_ref()
+            .map(|channel| channel.check(publication));
+        checked.unwrap_or(Ok(())).map_err(NotSent::Usage)
     }
 
     async fn hold(
@@ -187,9 +258,12 @@ impl Open {
 impl Commit {
     /// Sets `is_sent` at the moment from which a drop of the future would leave a part undone.
     pub(super) async fn run(&mut self, is_sent: &AtomicBool) -> Result<Committed, CommitError> {
-        let held = [std::mem::take(&mut self.open.held)];
-        let needs_confirms = self.open.channel.is_none()
-            || confirmed::is_needed(&self.publisher.client, &self.shared.precheck, &held);
+        let open = &mut self.open;
+        let needs_confirms = open.channel.is_none()
+            || !open.held.is_empty() && open.needs_confirms(open.commit_route, 0);
+        let held = [std::mem::take(&mut open.held)];
+        let needs_confirms =
+            needs_confirms || confirmed::exceeds_transaction(&self.shared.precheck, &held);
         let result = match needs_confirms {
             true => Box::pin(self.with_confirms(&held, is_sent)).await,
             false => self.in_transaction(&held[0]).await,
@@ -213,22 +287,28 @@ impl Commit {
         let _delays_close = self.shared.running.subscribe();
         let has_earlier = !self.open.sent.is_empty();
         if !has_earlier {
-            self.open.channel = None;
+            self.open.give_back();
         }
-        let precheck = &self.shared.precheck;
-        self.open.pool =
-            confirmed::check(&self.publisher.client, precheck, held, has_earlier).await?;
+        let (publisher, shared) = (self.publisher.clone(), self.shared.clone());
+        let commit = WithConfirms {
+            publisher: &publisher,
+            precheck: &shared.precheck,
+            parts: held,
+            has_earlier,
+        };
+        self.open.pool = commit.check().await?;
         self.look_for_room(&held[0]).await?;
 
         is_sent.store(true, Ordering::Relaxed);
         let mut committed = (self.open.commit(&self.publisher.client, &Held::default())).await?;
         self.open.channel = None;
-        let rest = confirmed::send(&self.publisher, &self.shared.precheck, held).await;
-        let rest = rest.map_err(|failed| match has_earlier {
-            true => failed.error.after_partial_effect(),
-            false => failed.error,
-        })?;
-        self.shared.precheck.trust_messages();
+        let rest = commit
+            .send(None)
+            .await
+            .map_err(|failed| match has_earlier {
+                true => failed.error.after_partial_effect(),
+                false => failed.error,
+            })?;
         committed.returned.extend(rest.returned);
         Ok(committed)
     }

@@ -6,6 +6,9 @@
 //!
 //! An auto-delete queue that this client does not read is meant to go. Its bindings get only the
 //! precaution, which does not bring the queue back.
+//!
+//! An assumed binding, from a passive topology, cannot be made again. So only its queue is checked.
+//! If that exists, the binding is gone, perhaps on purpose, and the message is unroutable.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,6 +18,7 @@ use tokio::time::Instant;
 use super::Plan;
 use crate::client::topology::description::Item;
 use crate::client::topology::key::Key;
+use crate::client::topology::repairs::Failure;
 use crate::client::topology::routing::{Envelope, Match, Purpose};
 
 /// A return does not tell whether a binding is gone, or the message matches none. In the long run,
@@ -65,12 +69,45 @@ impl Plan {
                 .is_some_and(|repair| repair.has_failed)
         };
         if !items.iter().any(|key| key.queue().is_some()) {
-            ReturnedRoute::NoQueue
+            self.assumed_route(returned)
         } else if items.iter().any(has_failed) {
             ReturnedRoute::NotRestored
         } else {
             ReturnedRoute::Repairable
         }
+    }
+
+    fn assumed_route(&self, returned: &Envelope<'_>) -> ReturnedRoute {
+        let bindings = self.assumed_bindings(returned);
+        let queues = bindings.iter().filter_map(Key::queue);
+        let mut checks = queues.filter_map(|queue| self.repairs.get(queue));
+        if checks
+            .clone()
+            .any(|check| check.failure == Some(Failure::Refused))
+        {
+            ReturnedRoute::NotRestored
+        } else if checks.any(|check| !check.has_failed) {
+            ReturnedRoute::Repairable
+        } else {
+            ReturnedRoute::NoQueue
+        }
+    }
+
+    /// The assumed bindings that should have taken a message to a lasting queue of the record.
+    fn assumed_bindings(&self, returned: &Envelope<'_>) -> Vec<Key> {
+        if returned.exchange.is_empty() || !self.record.has_assumed() {
+            return Vec::new();
+        }
+        let is_to_lasting_queue = |binding: &Key| {
+            let queue = binding.queue().and_then(|queue| self.record.item(queue));
+            queue.is_some_and(|queue| !queue.is_temporary_queue())
+        };
+        (returned
+            .bindings(&self.record, Purpose::Publish)
+            .into_iter())
+        .filter_map(|(binding, found)| (found == Match::Yes).then_some(binding))
+        .filter(|binding| self.record.is_assumed(binding) && is_to_lasting_queue(binding))
+        .collect()
     }
 
     /// Returns whether a repair has begun.
@@ -79,6 +116,32 @@ impl Plan {
         returned: &Envelope<'_>,
         now: Instant,
     ) -> bool {
+        self.check_declared_route(returned, now) | self.check_assumed_route(returned, now)
+    }
+
+    fn check_assumed_route(&mut self, returned: &Envelope<'_>, now: Instant) -> bool {
+        let is_recent = |checked: &Instant| now < *checked + REPAIR_INTERVAL;
+        let mut bindings = self.assumed_bindings(returned);
+        bindings.retain(|binding| !self.assumed_checks.get(binding).is_some_and(is_recent));
+        if bindings.is_empty() {
+            return false;
+        }
+
+        self.assumed_checks.retain(|_, checked| is_recent(checked));
+        for binding in bindings {
+            if let Some(queue) = binding.queue()
+                && self.repairs.get(queue).is_none()
+                && self.check(queue)
+                && let Some(check) = self.repairs.get_mut(queue)
+            {
+                check.is_precaution = true;
+            }
+            self.assumed_checks.insert(binding, now);
+        }
+        true
+    }
+
+    fn check_declared_route(&mut self, returned: &Envelope<'_>, now: Instant) -> bool {
         if returned.exchange.is_empty() {
             let queue: Option<Key> = self.record.queue_named(returned.routing_key.clone());
             return queue

@@ -3,13 +3,20 @@
 //! Such an item can stay broken for days. So it holds back only a message that the record routes
 //! to it, and only while the queue could miss that message.
 
-use super::Plan;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::{Effect, Plan};
 use crate::client::topology::description::Item;
 use crate::client::topology::destinations::Destinations;
 use crate::client::topology::hold_for::HoldFor;
 use crate::client::topology::key::Key;
 use crate::client::topology::repairs::{Failure, Repair};
 use crate::client::topology::routing::{Envelope, Match};
+
+/// The least time between two reports that messages miss one item.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Plan {
     /// The items that a message waits for as long as they are not restored.
@@ -19,21 +26,57 @@ impl Plan {
         destinations: &'a Destinations,
         hold_for: HoldFor,
     ) -> impl Iterator<Item = &'a Key> + use<'a> {
-        let hold_for = match message.is_returned_without_its_queue() {
-            true => HoldFor::Nothing,
-            false => hold_for,
+        let hold_for = match hold_for {
+            HoldFor::Missing | HoldFor::MissingOrDown
+                if message.is_returned_without_its_queue() =>
+            {
+                HoldFor::Nothing
+            }
+            _ => hold_for,
         };
         let is_needed = move |key: &Key| match (hold_for, self.repairs.is_unavailable(key)) {
-            (HoldFor::Nothing, _) | (HoldFor::Missing, true) => false,
+            (HoldFor::Nothing, _) | (HoldFor::Missing | HoldFor::MissingOrReturning, true) => false,
             // A guess about the route would stop all messages of the exchange.
             (HoldFor::MissingOrDown, true) => destinations.reaches(key) == Match::Yes,
-            (HoldFor::Missing | HoldFor::MissingOrDown, false) => {
+            (HoldFor::Missing | HoldFor::MissingOrReturning | HoldFor::MissingOrDown, false) => {
                 destinations.reaches(key) >= Match::Maybe
             }
         };
         destinations
             .items()
             .filter(move |key| is_needed(key) && self.may_lack(key))
+    }
+
+    /// Reports the items that a sent message would have waited for, if it had a confirm.
+    pub(in crate::client::topology) fn report_left_out(
+        &mut self,
+        message: &Envelope<'_>,
+        now: Instant,
+    ) {
+        let destinations = Destinations::of(message, &self.record);
+        let missed = self.unrestored(message, &destinations, HoldFor::MissingOrDown);
+        for item in Vec::from_iter(missed.cloned()) {
+            // A queue and its bindings share one report.
+            let end = item.ends().last().unwrap_or(&item);
+            let has_failed = self
+                .repairs
+                .get(&item)
+                .is_some_and(|repair| repair.has_failed);
+            let is_due = |at: Instant| now >= at + REPORT_INTERVAL;
+            let reporter = if self.repairs.get(end).is_some() {
+                end
+            } else {
+                &item
+            };
+            if has_failed
+                && let Key::Queue(name) | Key::Exchange(name) = end
+                && let Some(repair) = self.repairs.get_mut(reporter)
+                && repair.loss_reported_at.is_none_or(is_due)
+            {
+                repair.loss_reported_at = Some(now);
+                self.effects.push(Effect::LeftOut(name.clone()));
+            }
+        }
     }
 
     /// Tries the bindings of an exchange or queue that cannot be declared. Only their answers tell

@@ -1,0 +1,83 @@
+//! What the record shows of the queues that a message of a commit can reach.
+//!
+//! RabbitMQ answers commit-ok although a quorum queue has dropped a message. So a transaction is
+//! only known to be safe if each of those queues is of another type.
+
+use amqp_codec::ShortStr;
+
+use super::destinations::Destinations;
+use super::key::Key;
+use super::record::{Node, Record};
+use super::routing::{Envelope, Match};
+use crate::declare::QueueType;
+
+/// The route of several queues or messages is the greatest of theirs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::client) enum CommitRoute {
+    /// Only classic queues and streams.
+    #[default]
+    NoQuorum,
+    /// The topology shows no queue, or one whose type the broker has not told.
+    Unknown,
+    /// The broker has said that a queue of the topology is a quorum queue.
+    AnsweredQuorum,
+    /// The topology says so.
+    StatedQuorum,
+}
+
+/// The route of one message, as far as it is known without a question.
+#[derive(Clone)]
+pub(super) struct Lookup {
+    pub(super) route: CommitRoute,
+    /// The local name of a queue whose type could change the route.
+    pub(super) unasked: Option<ShortStr<'static>>,
+}
+
+impl CommitRoute {
+    /// `None` stands for a question that the broker has refused.
+    pub(super) fn of_answer(answer: Option<QueueType>) -> Self {
+        match answer {
+            Some(QueueType::Quorum) => CommitRoute::AnsweredQuorum,
+            Some(_) => CommitRoute::NoQuorum,
+            None => CommitRoute::Unknown,
+        }
+    }
+
+    /// Returns `None` if only the broker can tell, and it has not been asked.
+    fn of_queue(queue: &Node) -> Option<Self> {
+        let item = &queue.item;
+        let is_never_quorum =
+            !item.is_passive() && item.is_temporary_queue() || item.is_transient_and_shared();
+        match item.facts()?.queue_type {
+            Some(QueueType::Quorum) => Some(CommitRoute::StatedQuorum),
+            Some(_) => Some(CommitRoute::NoQuorum),
+            None if is_never_quorum => Some(CommitRoute::NoQuorum),
+            None => queue.answered_route,
+        }
+    }
+}
+
+impl Lookup {
+    pub(super) fn of(message: &Envelope<'_>, record: &Record) -> Self {
+        let mut route = None;
+        let mut unasked = None;
+        for (queue, found) in Destinations::of(message, record).queues() {
+            let known =
+                (record.get(queue)).map_or(Some(CommitRoute::Unknown), CommitRoute::of_queue);
+            // An alternate exchange, for example, does not show where the message usually goes.
+            if found == Match::Unlikely && known != Some(CommitRoute::StatedQuorum) {
+                continue;
+            }
+            if let (None, Key::Queue(local)) = (known, queue) {
+                unasked.get_or_insert(local.clone());
+            }
+            route = route.max(known.or(Some(CommitRoute::Unknown)));
+        }
+
+        let route = route.unwrap_or(CommitRoute::Unknown);
+        Lookup {
+            route,
+            unasked: unasked.filter(|_| route == CommitRoute::Unknown),
+        }
+    }
+}
