@@ -159,9 +159,9 @@ async fn the_relay_does_not_wait_for_each_confirm() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_message_that_no_queue_takes_is_parked() {
+async fn a_message_that_no_queue_takes_is_parked_until_the_next_run() {
     let broker = Broker::start().await.unwrap();
-    broker.on_publish("orders").return_message().always();
+    let returns = broker.on_publish("orders").return_message().always();
     let folder = tempfile::tempdir().unwrap();
     let relay = Program::start("outbox", folder.path(), &broker, &["tea", "milk"], "")
         .0
@@ -173,6 +173,13 @@ async fn a_message_that_no_queue_takes_is_parked() {
         parked.iter().all(|why| why.contains("NO_ROUTE")),
         "{parked:?}"
     );
+
+    returns.release();
+    let relay = Program::start("outbox", folder.path(), &broker, &[], "")
+        .0
+        .wait();
+    assert!(relay.unwrap().success());
+    assert_eq!(broker.queue("orders").ready(), 2);
 }
 
 /// The publisher retries a message that is alone, so the relay sees only its first rejection.

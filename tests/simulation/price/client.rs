@@ -293,8 +293,8 @@ pub(super) async fn miss_2000_bindings(stage: Stage, exchange: ExchangeDeclare) 
 }
 
 pub(super) async fn commit_20_publishes(stage: Stage) -> Result {
-    stage.fill("jobs", 0);
     let client = stage.client().await?;
+    client.declare(only(jobs(QueueType::Classic))).await?;
     let mut transaction = client.transaction();
     for _ in 0..20 {
         transaction.publish("", "jobs", tea()).await?;
@@ -304,22 +304,32 @@ pub(super) async fn commit_20_publishes(stage: Stage) -> Result {
     stage.expect("jobs", 20)
 }
 
-pub(super) async fn begin_20_transactions(stage: Stage) -> Result {
+/// Commits `size` messages at a time, into a queue that is not in the topology.
+pub(super) async fn begin_20_transactions(stage: Stage, size: usize) -> Result {
     stage.fill("jobs", 0);
     let client = stage.client().await?;
     for _ in 0..20 {
         let mut transaction = client.transaction();
-        transaction.publish("", "jobs", tea()).await?;
+        for _ in 0..size {
+            transaction.publish("", "jobs", tea()).await?;
+        }
         assert!(transaction.commit().await?.returned.is_empty());
     }
     client.close().await?;
-    stage.expect("jobs", 20)
+    stage.expect("jobs", 20 * size)
 }
 
-pub(super) async fn commit_20_acks_with_results(stage: Stage) -> Result {
+/// `stated` is the queue `results`, if the topology has it.
+pub(super) async fn commit_20_acks_with_results(
+    stage: Stage,
+    stated: Option<QueueDeclare>,
+) -> Result {
     stage.fill("jobs", 20);
     stage.fill("results", 0);
     let client = stage.client().await?;
+    client
+        .declare(stated.map_or_else(Topology::new, only).passive())
+        .await?;
     let mut jobs = client.consume_tx(Consume::new("jobs")).await?;
     for _ in 0..20 {
         let mut job = jobs.next().await.unwrap();
@@ -380,6 +390,10 @@ pub(super) async fn commit_5_times_into_ten_queues_with_limits(stage: Stage) -> 
 
 pub(super) fn jobs(kind: QueueType) -> QueueDeclare {
     durable("jobs").queue_type(kind)
+}
+
+pub(super) fn results() -> QueueDeclare {
+    durable("results")
 }
 
 pub(super) fn shop() -> ExchangeDeclare {

@@ -5,7 +5,7 @@
 
 use amqp_client::QueueType::{Classic, Quorum};
 
-use super::client::{jobs, shop};
+use super::client::{jobs, results, shop};
 use super::row::Row;
 use super::{client, connection};
 
@@ -289,18 +289,43 @@ pub(super) fn rows() -> Vec<Row> {
             .sends("tx.select, 20 basic.publish, 20 basic.ack, 20 tx.commit")
             .peak_channels(1),
         row!(client::commit_20_publishes)
-            .round_trips(SELECT + 20 * COMMIT)
-            .sends("channel.open, tx.select, 20 basic.publish, 20 tx.commit")
+            .round_trips(DECLARE + SELECT + 20 * COMMIT)
+            .sends(QUEUE)
+            .sends("tx.select, 20 basic.publish, 20 tx.commit")
             .peak_channels(1),
-        row!(client::begin_20_transactions)
-            .round_trips(SELECT + 20 * COMMIT)
-            .sends("channel.open, tx.select, 20 basic.publish, 20 tx.commit")
+        row!(client::begin_20_transactions, 1)
+            .round_trips(OPEN + 20 * CONFIRM)
+            .sends(PUBLISHER)
+            .sends("20 basic.publish")
             .peak_channels(1),
-        row!(client::commit_20_acks_with_results)
-            .round_trips(SELECT + CONSUME + 20 * COMMIT + UNSUBSCRIBE_TX)
+        row!(client::begin_20_transactions, 2)
+            .round_trips(SELECT + 20 * COMMIT)
+            .sends("channel.open, tx.select, 40 basic.publish, 20 tx.commit")
+            .peak_channels(1),
+        row!(
+            client::commit_20_acks_with_results,
+            Some(results().queue_type(Classic))
+        )
+        .round_trips(DECLARE + SELECT + CONSUME + 20 * COMMIT + UNSUBSCRIBE_TX)
+        .sends(CONSUMER)
+        .sends("queue.declare, tx.select, 20 basic.publish, 20 basic.ack, 22 tx.commit")
+        .peak_channels(1),
+        // The broker names the type when it refuses a consumer.
+        row!(client::commit_20_acks_with_results, Some(results()))
+            .round_trips(DECLARE + SELECT + CONSUME + 20 * COMMIT + UNSUBSCRIBE_TX)
+            .round_trips(SUBSCRIBE)
             .sends(CONSUMER)
+            .sends("queue.declare, tx.select, 20 basic.publish, 20 basic.ack, 22 tx.commit")
+            .sends("channel.open, basic.qos, basic.consume, channel.close-ok")
+            .peak_channels(2),
+        // On an unknown route, the ack waits for the confirm.
+        row!(client::commit_20_acks_with_results, None)
+            .round_trips(SELECT + CONSUME + 20 * COMMIT + UNSUBSCRIBE_TX)
+            .round_trips(OPEN + 20 * CONFIRM)
+            .sends(CONSUMER)
+            .sends(PUBLISHER)
             .sends("tx.select, 20 basic.publish, 20 basic.ack, 22 tx.commit")
-            .peak_channels(1),
+            .peak_channels(2),
         row!(client::commit_next_steps_into_a_nearly_full_queue)
             .round_trips(OPEN + DECLARE + SUBSCRIBE + SELECT + 360 * COMMIT + UNSUBSCRIBE_TX)
             .round_trips(OPEN + 180 * ASK_LENGTH)

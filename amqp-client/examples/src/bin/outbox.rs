@@ -12,13 +12,14 @@
 //!   confirm and the deletion, the next run publishes the message again, with the same id. The consumer `idempotent`
 //!   recognises such duplicates.
 //! - If a message is unroutable or invalid, the relay parks it and continues with the next message. A parked message
-//!   stays in the outbox for manual inspection, and is not published again.
+//!   stays in the outbox with the reason. The relay tries it again once a minute and at its next start, because a
+//!   missing binding or exchange may be back by then.
 //! - If the queue is deleted, no message is parked, because the client declares the queue again.
 
 #![allow(clippy::print_stdout, reason = "printing is what it is for")]
 
 use std::error::Error;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use amqp_client::client::{FailureReason, NotSentReason};
 use amqp_client::{Client, Message, Publisher, QueueDeclare, Topology};
@@ -28,6 +29,9 @@ use rusqlite::{Connection, params};
 
 /// How many messages the relay reads and publishes at a time, at most.
 const MAX_PAGE: usize = 1000;
+
+/// How long the relay goes on without its parked messages.
+const PARKING_TIME: Duration = Duration::from_secs(60);
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
@@ -40,7 +44,15 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let orders = QueueDeclare::new("orders").durable();
     client.declare(Topology::new().queue(orders)).await?;
     let mut page_size: usize = MAX_PAGE;
+    let mut unpark_at = Instant::now();
     loop {
+        if Instant::now() >= unpark_at {
+            database.execute(
+                "UPDATE outbox SET parked = NULL WHERE parked IS NOT NULL",
+                [],
+            )?;
+            unpark_at = Instant::now() + PARKING_TIME;
+        }
         let entries: Vec<Entry> = oldest(&database, page_size)?;
         if entries.is_empty() {
             break;

@@ -22,7 +22,7 @@ pub enum CommitError {
     Refused(RefusedCommit),
     /// It is unknown whether the transaction, or a part of it, took effect. The commit was sent,
     /// but no reply arrived before the deadline passed or the channel or connection ended. In a
-    /// commit with confirms, a queue may also have rejected a message until the deadline.
+    /// commit with confirms, a queue may also have rejected a message.
     Unknown(Arc<Error>),
     /// The commit was not sent: a queue with `reject-publish` has no room for its messages, or a
     /// message that the client had kept for it could not be sent in time, for example on a blocked

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use amqp_broker::{Broker, Version};
+use amqp_broker::{Broker, Permissions, Version};
 use amqp_client::QueueType::{Classic, Quorum};
 use amqp_client::client::Verdict::Ack;
 use amqp_client::client::{FailureReason, NotSentReason, Transaction};
@@ -25,6 +25,12 @@ const SECOND: Duration = Duration::from_secs(1);
 async fn stage() -> (Arc<Broker>, Client) {
     let broker = Broker::builder()
         .version(Version::V4_3)
+        .user("no-default", "secret")
+        .permissions(
+            "no-default",
+            "/",
+            Permissions::new(".*", "^both$", ".*").unwrap(),
+        )
         .transaction_messages_max(10_000);
     let broker = Arc::new(broker.start().await.unwrap());
     let client = connect(over_pipes(quick(ConnectOptions::new()), broker.clone())).await;
@@ -261,6 +267,152 @@ async fn a_transaction_with_a_message_that_the_broker_refuses_stores_nothing() {
         broker.queue("classic").ready() + broker.queue("quorum").ready(),
         0
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_property_that_the_broker_refuses_never_tears_a_commit() {
+    let (broker, _owner) = stage().await;
+    let refused = [
+        message("9").header("CC", "accounting"),
+        message("9").header("BCC", 1),
+        message("9").reply_to("amq.rabbitmq.reply-to"),
+    ];
+    for (user, password) in [("guest", "guest"), ("no-default", "secret")] {
+        let options = quick(ConnectOptions::new().credentials(user, password));
+        let client = connect(over_pipes(options, broker.clone())).await;
+        let topology = Topology::new()
+            .queue(queue("quorum", Quorum))
+            .binding(Binding::queue("quorum").to("both"));
+        client.declare(topology.passive()).await.unwrap();
+
+        for refused in &refused {
+            drop(begin(&client, &["both"; 2]).await.commit().await.unwrap());
+            assert_eq!(broker.queue("quorum").purge(), 2);
+
+            let mut transaction = begin(&client, &["both"]).await;
+            transaction
+                .publish("both", "", refused.clone())
+                .await
+                .unwrap();
+            let result = transaction.commit().await;
+            assert!(
+                matches!(result, Err(CommitError::NotCommitted(_))),
+                "{result:?}"
+            );
+            assert_eq!(broker.queue("quorum").ready(), 0);
+        }
+    }
+}
+
+/// As a plugin would, the broker refuses a message for a reason that the client does not know.
+#[tokio::test(start_paused = true)]
+async fn another_commit_does_not_end_the_trials_after_a_refusal() {
+    let (broker, client) = stage().await;
+    drop(begin(&client, &["quorum"; 2]).await.commit().await.unwrap());
+    let refuse = || {
+        broker
+            .on_publish(None)
+            .close(ReplyCode::PRECONDITION_FAILED, "no")
+            .nth(2)
+    };
+    refuse();
+    begin(&client, &["quorum"; 2])
+        .await
+        .commit()
+        .await
+        .unwrap_err();
+    drop(begin(&client, &["quorum"; 2]).await.commit().await.unwrap());
+
+    broker.queue("quorum").purge();
+    refuse();
+    let result = begin(&client, &["quorum"; 2]).await.commit().await;
+    assert!(
+        matches!(result, Err(CommitError::NotCommitted(_))),
+        "{result:?}"
+    );
+    assert_eq!(broker.queue("quorum").ready(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_result_is_sent_for_a_delivery_that_was_lost_with_its_connection() {
+    let (broker, client) = stage().await;
+    assert!(broker.queue("in").put("7"));
+    let mut jobs = client.consume_tx(Consume::new("in")).await.unwrap();
+    let job = forward(&mut jobs, "", "quorum").await;
+    // The commit has to open a channel once the idle ones are closed.
+    sleep(5 * SECOND).await;
+    broker.clients()[0].cut_at(MethodId::CHANNEL_OPEN);
+    let result = job.commit(Ack).await;
+    assert!(
+        matches!(result, Err(CommitError::NotCommitted(_))),
+        "{result:?}"
+    );
+
+    drop(
+        forward(&mut jobs, "", "quorum")
+            .await
+            .commit(Ack)
+            .await
+            .unwrap(),
+    );
+    assert_eq!(stored(&broker, "quorum"), [7]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_result_is_sent_again_for_a_delivery_whose_channel_has_closed() {
+    let (broker, client) = stage().await;
+    assert!(broker.queue("in").put("7"));
+    sleep(5 * SECOND).await;
+    let mut jobs = client.consume_tx(Consume::new("in")).await.unwrap();
+    let job = forward(&mut jobs, "", "quorum").await;
+    let channel = job.tag().channel().number;
+    let nacks = broker.on_publish("quorum").nack().always();
+    let time_out = async {
+        nacks.wait_until_applied(2).await;
+        broker.clients()[0].close_channel(channel, ReplyCode::PRECONDITION_FAILED, "timed out");
+        sleep(SECOND).await;
+        nacks.release();
+    };
+    let (result, ()) = tokio::join!(job.commit(Ack), time_out);
+    assert!(matches!(result, Err(CommitError::Unknown(_))), "{result:?}");
+    assert_eq!(stored(&broker, "quorum"), [0; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_returned_result_is_sent_again_when_its_queue_is_restored() {
+    for out in ["quorum", "classic"] {
+        let (broker, client) = stage().await;
+        assert!(broker.queue("in").put("7"));
+        broker.queue(out).delete();
+        let mut jobs = client.consume_tx(Consume::new("in")).await.unwrap();
+        let result = forward(&mut jobs, "", out).await.commit(Ack).await;
+        assert!(result.unwrap().returned.is_empty(), "{out}");
+        assert_eq!(stored(&broker, out), [7]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_delivery_is_kept_while_the_queue_of_its_result_is_known_to_be_missing() {
+    for (out, kind) in [("quorum", Quorum), ("classic", Classic)] {
+        let (broker, _owner) = stage().await;
+        let client = connect(over_pipes(quick(ConnectOptions::new()), broker.clone())).await;
+        client
+            .declare(Topology::new().queue(queue(out, kind)).passive())
+            .await
+            .unwrap();
+        broker.queue(out).delete();
+        client
+            .publisher()
+            .publish("", out, message(""))
+            .await
+            .unwrap_err();
+
+        assert!(broker.queue("in").put("7"));
+        let mut jobs = client.consume_tx(Consume::new("in")).await.unwrap();
+        let result = forward(&mut jobs, "", out).await.commit(Ack).await;
+        assert!(matches!(result, Err(CommitError::NotSent(_))), "{result:?}");
+        assert_eq!(broker.queue("in").unacked(), 1);
+    }
 }
 
 #[tokio::test(start_paused = true)]

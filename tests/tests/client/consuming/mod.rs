@@ -1,5 +1,6 @@
 //! Consuming on each type of queue, on live RabbitMQ nodes and on the broker in memory. The tests read the result from the broker.
 
+mod commit_kinds;
 mod confirmed_commits;
 mod confirms_in_a_stall;
 mod contract;

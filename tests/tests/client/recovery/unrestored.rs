@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use amqp_client::client::{ClientOptions, FailureReason, NotSentReason, PublishFailure};
+use amqp_client::client::{
+    ClientEvent, ClientOptions, FailureReason, NotSentReason, PublishFailure,
+};
 use amqp_client::codec::{Method, MethodId};
 use amqp_client::{ConnectOptions, Connection, QueueType};
 use amqp_tests::server::{FOREVER, Received, Server};
@@ -137,10 +139,83 @@ async fn a_passive_topology_holds_the_messages_for_a_deleted_queue() {
         publisher.publish("x", "other", message("")).await.unwrap();
     }
     assert_eq!(broker.queue("well").ready(), 2);
+}
 
-    let forgetful = client.fire_and_forget();
+#[tokio::test(start_paused = true)]
+async fn fire_and_forget_goes_on_without_a_queue_and_reports_that() {
+    let (broker, _owner) = declared(Topology::new()).await;
+    let options = over_pipes(ClientOptions::new(ConnectOptions::new()), broker.clone());
+    let events = options.events();
+    let client = connect(options).await;
+    client.declare(both_queues().passive()).await.unwrap();
+    broker.queue("sick").delete();
+    cut(&broker);
+    sleep(RESTORATION).await;
+
+    let (forgetful, mut events) = (client.fire_and_forget(), events.resubscribe());
+    for (key, losses) in [("other", 0), ("both", 1), ("both", 1)] {
+        forgetful.publish("x", key, message("")).await.unwrap();
+        assert_eq!(client.metrics().losses, losses);
+    }
+    until("the messages", || broker.queue("well").ready() == 3).await;
+    let event = events.recv().await.unwrap();
+    assert!(
+        matches!(&event, ClientEvent::MessagesLost { queue, .. } if queue == "sick"),
+        "{event:?}"
+    );
+
+    sleep(Duration::from_secs(60)).await;
     forgetful.publish("x", "both", message("")).await.unwrap();
-    until("the message", || broker.queue("well").ready() == 3).await;
+    assert_eq!(client.metrics().losses, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_return_shows_each_time_that_a_queue_of_a_passive_topology_is_missing() {
+    let (broker, client) = declared(sick_queue().passive()).await;
+    let operator = connect(over_pipes(
+        ClientOptions::new(ConnectOptions::new()),
+        broker.clone(),
+    ))
+    .await;
+    broker.queue("well").delete();
+    let publisher = client.publisher().deadline(Duration::from_secs(1));
+
+    for _ in 0..2 {
+        broker.queue("sick").delete();
+        assert_not_restored(publisher.publish("x", "both", message("")).await);
+        assert!(client.health().to_string().contains("sick"));
+
+        operator.declare(sick_queue()).await.unwrap();
+        client
+            .publisher()
+            .publish("x", "both", message(""))
+            .await
+            .unwrap();
+        assert_eq!(broker.queue("sick").ready(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retired_binding_of_a_passive_topology_holds_nothing() {
+    let retired = Binding::queue("sick").to("x").key("retired");
+    let (broker, client) = declared(sick_queue().binding(retired).passive()).await;
+    broker.queue("well").delete();
+
+    let (publisher, began) = (client.publisher(), Instant::now());
+    for _ in 0..100 {
+        let failure = publisher
+            .publish("x", "retired", message(""))
+            .await
+            .unwrap_err();
+        assert!(matches!(failure.reason, FailureReason::Unroutable { .. }));
+        publisher.publish("x", "both", message("")).await.unwrap();
+        assert!(client.health().is_ready());
+    }
+    assert!(began.elapsed() < Duration::from_millis(100));
+
+    // The answer for one binding says nothing about a later return from another.
+    broker.queue("sick").delete();
+    assert_not_restored(publisher.publish("x", "both", message("")).await);
 }
 
 #[tokio::test(start_paused = true)]
