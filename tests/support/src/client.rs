@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use amqp_broker::Broker;
 use amqp_client::client::{Client, ClientOptions, Delivery, State, Subscription};
-use amqp_client::{ConnectOptions, Connection, Consume, Message};
+use amqp_client::{
+    ConnectOptions, Connection, Consume, Message, QueueDeclare, QueueType, Topology,
+};
 use amqp_tests::address::{private_host, when_free};
 
 use crate::wait;
@@ -126,4 +128,11 @@ pub async fn next(subscription: &mut Subscription) -> Delivery {
 /// A message without properties.
 pub fn message(body: &'static str) -> Message {
     Message::new(body)
+}
+
+/// Tells the client that a queue is classic, so that commits into it are real transactions.
+pub async fn state_classic(client: &Client, queue: &str) {
+    let queue = QueueDeclare::new(queue).queue_type(QueueType::Classic);
+    let topology = Topology::new().queue(queue).passive();
+    client.declare(topology).await.unwrap();
 }

@@ -12,6 +12,7 @@ async fn the_channels_of_a_get_a_transaction_and_a_declaration_close_by_themselv
     let proxy = Proxy::start(broker.address()).await;
     let client = connect(options(proxy.address())).await;
 
+    state_classic(&client, "work").await;
     let mut transaction = client.transaction();
     transaction
         .publish("", "work", message("tea"))

@@ -9,7 +9,7 @@ use amqp_client::client::Verdict::Ack;
 use amqp_client::client::{FailureReason, NotSentReason, Transaction};
 use amqp_client::codec::{MethodId, ReplyCode};
 use amqp_client::prelude::*;
-use amqp_tests::Log;
+use amqp_tests::{Log, Proxy};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
@@ -305,32 +305,25 @@ async fn a_property_that_the_broker_refuses_never_tears_a_commit() {
 }
 
 /// As a plugin would, the broker refuses a message for a reason that the client does not know.
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn another_commit_does_not_end_the_trials_after_a_refusal() {
-    let (broker, client) = stage().await;
-    drop(begin(&client, &["quorum"; 2]).await.commit().await.unwrap());
-    let refuse = || {
-        broker
-            .on_publish(None)
-            .close(ReplyCode::PRECONDITION_FAILED, "no")
-            .nth(2)
-    };
-    refuse();
-    begin(&client, &["quorum"; 2])
-        .await
-        .commit()
-        .await
-        .unwrap_err();
-    drop(begin(&client, &["quorum"; 2]).await.commit().await.unwrap());
+    let (broker, _owner) = stage().await;
+    let proxy = Proxy::start(broker.address()).await;
+    let client = connect(options(proxy.address())).await;
+    let topology = Topology::new().queue(queue("quorum", Quorum));
+    client.declare(topology).await.unwrap();
+    let commit = async || begin(&client, &["quorum"; 2]).await.commit().await;
+    broker
+        .on_publish("quorum")
+        .close(ReplyCode::PRECONDITION_FAILED, "no")
+        .once();
+    commit().await.unwrap_err();
 
-    broker.queue("quorum").purge();
-    refuse();
-    let result = begin(&client, &["quorum"; 2]).await.commit().await;
-    assert!(
-        matches!(result, Err(CommitError::NotCommitted(_))),
-        "{result:?}"
-    );
-    assert_eq!(broker.queue("quorum").ready(), 0);
+    for _ in 0..3 {
+        let before = proxy.count(MethodId::TX_ROLLBACK);
+        drop(commit().await.unwrap());
+        assert_eq!(proxy.count(MethodId::TX_ROLLBACK) - before, 2);
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -368,7 +361,7 @@ async fn no_result_is_sent_again_for_a_delivery_whose_channel_has_closed() {
     let channel = job.tag().channel().number;
     let nacks = broker.on_publish("quorum").nack().always();
     let time_out = async {
-        nacks.wait_until_applied(2).await;
+        assert!(nacks.wait_until_applied(2).await);
         broker.clients()[0].close_channel(channel, ReplyCode::PRECONDITION_FAILED, "timed out");
         sleep(SECOND).await;
         nacks.release();

@@ -57,14 +57,14 @@ async fn losses_without_acks_are_reported(stage: Stage) {
     let mut subscription = client.consume(consume).await.unwrap();
     assert_eq!(next_loss().await, None);
     assert_eq!(
-        (client.metrics().losses, log.count("has lost messages")),
+        (client.metrics().losses, log.count("messages are lost")),
         (1, 1)
     );
     assert_eq!(ack(&mut subscription, 3).await, [0, 1, 2]);
     drop(subscription);
     assert!(next_loss().await > Some(0));
     assert_eq!(
-        (client.metrics().losses, log.count("has lost messages")),
+        (client.metrics().losses, log.count("messages are lost")),
         (2, 2)
     );
 }

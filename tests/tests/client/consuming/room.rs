@@ -158,6 +158,7 @@ async fn an_unseen_overflow_holds_back_an_old_subscription_but_no_new_one(stage:
             false => jobs(stage, &client, 3).await,
         };
         let unchecked = out.client().await;
+        state_classic(&unchecked, &out.name).await;
         let (mut checked, mut unchecked) = (client.transaction(), unchecked.transaction());
         assert!(fits([forward(&mut old, "", &out.name).await]).await);
         for transaction in [&mut checked, &mut unchecked] {

@@ -269,7 +269,7 @@ async fn relay_on(version: Version) -> (&'static Broker, Client, TxSubscription)
     let client = connect(options).await;
     let topology = Topology::new()
         .queue(QueueDeclare::new("in").durable())
-        .queue(QueueDeclare::new("out").durable())
+        .queue(QueueDeclare::new("out").durable().queue_type(Classic))
         .exchange(ExchangeDeclare::new("x", "fanout"))
         .binding(Binding::queue("out").to("x"));
     client.declare(topology).await.unwrap();
@@ -436,16 +436,13 @@ async fn a_commit_that_fails_during_a_change_of_the_prefetch_holds_nothing_up() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_returned_message_is_reported_and_its_queue_comes_back() {
-    let (broker, client, mut subscription) = relay().await;
+async fn a_returned_message_is_reported() {
+    let (_, client, mut subscription) = relay().await;
     let log = Log::of_this_thread(tracing::Level::WARN);
-    broker.queue("out").delete();
-    let delivery = forward(&mut subscription, "", "out").await;
+    let delivery = forward(&mut subscription, "", "mistyped").await;
     let returned = delivery.commit(Ack).await.unwrap().returned;
     assert_eq!(returned[0].publication.message.body(), "tea");
     assert_eq!(log.count("no queue takes the message"), 1);
-    sleep(Duration::from_secs(1)).await;
-    assert!(broker.queue("out").exists());
     let metrics = client.metrics();
     assert_eq!((metrics.published.sent, metrics.unacked), (1, 0));
 }

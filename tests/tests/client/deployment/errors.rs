@@ -19,7 +19,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-use crate::support::{connect, cut, message, quick, reconnected, soon, stage, stop, until};
+use crate::support::{
+    connect, cut, message, quick, reconnected, soon, stage, state_classic, stop, until,
+};
 
 const HTTP: &[u8] = b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\n\r\n";
 const AMQP: &[u8] = b"AMQP\x00\x00\x09\x01";
@@ -270,6 +272,7 @@ async fn a_publish_names_why_its_own_connection_is_missing() {
 #[tokio::test]
 async fn a_transaction_that_was_cut_says_so() {
     let (broker, client) = stage().await;
+    state_classic(&client, "work").await;
     let mut transaction: Transaction = client.transaction();
     transaction.publish("", "work", message("1")).await.unwrap();
     reconnected(&client, || cut(&broker)).await;

@@ -115,12 +115,17 @@ impl Stage {
             .clone()
             .max_length(1)
             .overflow(QueueOverflow::RejectPublish);
+        let queue = queue.queue_type(amqp_client::QueueType::Classic);
         let topology = match fault {
             Fault::Nack => {
                 self.channel().await.queue_declare(limited).await.unwrap();
-                Topology::new()
+                Topology::new().queue(queue).passive()
             }
             Fault::KnownLimit => Topology::new().queue(limited),
+            Fault::CostlyMessage | Fault::CostlyMessageAgain => {
+                let any_key = Binding::queue(&self.name).to(&self.name).key("#");
+                Topology::new().queue(queue).binding(any_key)
+            }
             _ => Topology::new().queue(queue),
         };
         let topology = topology

@@ -86,7 +86,7 @@ pub(super) const TABLE: &[Row] = &[
             (Batch, "Ok", 1, &[SentAgain]),
             (Requester, "Unroutable", 0, &[]),
             (Transaction, "returned", 0, &[]),
-            (ConsumeTx, "returned", 0, &[Acked]),
+            (ConsumeTx, "Ok", 1, &[SentAgain, Acked]),
             (FireAndForget, "Ok", 0, &[]),
         ],
     },

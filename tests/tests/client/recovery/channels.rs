@@ -88,6 +88,7 @@ async fn an_exchange_without_confirms_keeps_only_its_own_channel() {
 #[tokio::test]
 async fn a_transaction_gets_a_new_channel_only_if_nothing_is_pending() {
     let (broker, client) = stage().await;
+    state_classic(&client, "work").await;
     let mut transaction = client.transaction();
     for round in 1..=20 {
         transaction

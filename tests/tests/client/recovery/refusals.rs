@@ -120,6 +120,7 @@ fn reports_low_disk(client: &Client) -> bool {
 #[tokio::test(start_paused = true)]
 async fn every_way_to_publish_waits_while_the_broker_is_low_on_disk() {
     let (broker, client) = piped(restricted(lavinmq())).await;
+    state_classic(&client, "work").await;
     client.declare(exchanges(1)).await.unwrap();
     let (publisher, tea) = (client.publisher(), || message("tea"));
     broker.block("disk");
@@ -162,6 +163,7 @@ async fn every_way_to_publish_waits_while_the_broker_is_low_on_disk() {
 #[tokio::test(start_paused = true)]
 async fn a_low_disk_fails_a_commit_and_ends_without_a_publish() {
     let (broker, client) = piped(lavinmq()).await;
+    state_classic(&client, "work").await;
     broker.block("disk");
     let mut transaction = client.transaction();
     let publish = transaction.publish("", "work", message("tea"));
@@ -195,6 +197,7 @@ fn robustmq() -> Builder {
 #[tokio::test(start_paused = true)]
 async fn only_a_commit_publishes_on_a_broker_that_cannot_roll_back() {
     let (broker, client) = piped(robustmq()).await;
+    state_classic(&client, "work").await;
     let (mut dropped, mut transaction) = (client.transaction(), client.transaction());
     (dropped.publish("", "work", message("dropped")).await).unwrap();
     drop(dropped);
