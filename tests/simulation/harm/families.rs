@@ -170,7 +170,11 @@ impl Family {
 }
 
 /// Replaces each world by one for each of the `words`.
-fn vary<W: Copy>(worlds: &mut Vec<World>, words: &[W], field: fn(&mut World) -> &mut W) {
+pub(crate) fn vary<W: Copy, T: Copy>(
+    worlds: &mut Vec<W>,
+    words: &[T],
+    field: fn(&mut W) -> &mut T,
+) {
     for mut world in std::mem::take(worlds) {
         for word in words {
             *field(&mut world) = *word;

@@ -11,8 +11,12 @@ words! {
     Harm {
         DeletesQueue = "deletes-queue",
         LosesMessages = "loses-messages",
+        /// A commit says that it has had no effect, but a queue has one of its messages.
+        Misreports = "misreports",
         LosesDeadLetters = "loses-dead-letters",
         Sidelines = "sidelines",
+        /// The queues have some messages of a commit, and lack others.
+        Tears = "tears",
         Stalls = "stalls",
         Reorders = "reorders",
         Repeats = "repeats",
@@ -56,7 +60,11 @@ pub(crate) fn gravest(world: World, run: &Outcome, other: &Outcome) -> Option<Ha
 
 fn is_late(run: &Outcome, other: &Outcome) -> bool {
     let mut pairs = run.handled.iter().zip(&other.handled);
-    pairs.any(|(ours, theirs)| ours.after > theirs.after * SLOW_FACTOR + SLOW_MARGIN)
+    pairs.any(|(ours, theirs)| is_much_later(ours.after, theirs.after))
+}
+
+pub(crate) fn is_much_later(ours: Duration, theirs: Duration) -> bool {
+    ours > theirs * SLOW_FACTOR + SLOW_MARGIN
 }
 
 /// A backlog shows a lower rate long before a message is late.

@@ -5,16 +5,14 @@ use std::time::Duration;
 
 use amqp_broker::{Broker, Permissions};
 use amqp_client::error::Error;
-use amqp_client::{ConnectOptions, Connection};
+use amqp_client::{ConnectOptions, Connection, QueueType, Uri};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, duplex, split};
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::Result;
-use crate::queue::Queue;
 use crate::words::{Access, Version};
-use crate::world::World;
 
 const LATENCY: Duration = Duration::from_millis(1);
 const LINK_BYTES: usize = 1 << 16;
@@ -24,14 +22,17 @@ const READER_PASSWORD: &str = "reader";
 #[derive(Clone)]
 pub(crate) struct RabbitMq {
     options: ConnectOptions,
-    /// Only worlds with a policy or a user of their own need this program.
+    user: String,
+    /// Only worlds with a policy, a user or a virtual host of their own need this program.
     rabbitmqctl: String,
 }
 
 impl RabbitMq {
     pub(crate) fn from_environment() -> Option<Self> {
         let url = std::env::var("AMQP_HARM_URL").ok()?;
+        let uri: Uri = url.parse().expect("AMQP_HARM_URL is an AMQP URL");
         Some(Self {
+            user: uri.username().unwrap_or("guest").to_owned(),
             options: ConnectOptions::try_from(url).expect("AMQP_HARM_URL is an AMQP URL"),
             rabbitmqctl: std::env::var("AMQP_HARM_CTL").unwrap_or("rabbitmqctl".to_owned()),
         })
@@ -48,6 +49,28 @@ impl RabbitMq {
         Ok(version)
     }
 
+    /// Returns this node with the run's virtual host.
+    fn set_up(&self, settings: &Settings) -> Result<Self> {
+        let name = &settings.name;
+        let mut node = self.clone();
+        let mut host = "/";
+        if let Some(kind) = settings.default_queue_type {
+            host = name;
+            node.options = node.options.virtual_host(host);
+            self.control(&["add_vhost", host, "--default-queue-type", kind.as_str()])?;
+            self.control(&["set_permissions", "-p", host, &self.user, ".*", ".*", ".*"])?;
+        }
+        if settings.access == Access::ReadOnly {
+            self.control(&["add_user", name, READER_PASSWORD])?;
+            self.control(&["set_permissions", "-p", host, name, "^$", "^$", ".*"])?;
+        }
+        if let Some(definition) = &settings.policy {
+            let pattern = format!("^{name}$");
+            self.control(&["set_policy", "-p", host, name, &pattern, definition])?;
+        }
+        Ok(node)
+    }
+
     fn control(&self, arguments: &[&str]) -> Result {
         let output = Command::new(&self.rabbitmqctl).args(arguments).output();
         match output.map_err(|error| format!("AMQP_HARM_CTL names no program: {error}"))? {
@@ -62,59 +85,45 @@ enum Backend {
     Real(Box<RabbitMq>),
 }
 
+/// What a run needs of its broker, and cannot set up through AMQP.
+pub(crate) struct Settings {
+    /// The name of the run's queue. Also that of its policy, its user and its virtual host.
+    pub(crate) name: String,
+    pub(crate) version: Version,
+    pub(crate) access: Access,
+    /// The definition of the queue's policy, in JSON.
+    pub(crate) policy: Option<String>,
+    /// With this, the run has a virtual host of its own on a real broker.
+    pub(crate) default_queue_type: Option<QueueType>,
+}
+
 pub(crate) struct Node {
     backend: Backend,
-    /// The name of the run's policy, and of its user who may only read.
-    name: String,
+    settings: Settings,
 }
 
 impl Node {
-    pub(crate) async fn in_memory(world: World, queue: &Queue) -> Result<Self> {
-        let name = queue.name.clone();
-        let mut builder = Broker::builder().version(match world.version {
-            Version::V4_3 => amqp_broker::Version::V4_3,
-            Version::V4_0 => amqp_broker::Version::V4_0,
-        });
-        if world.access == Access::ReadOnly {
-            let permissions = Permissions::new("^$", "^$", ".*")?;
-            builder = builder.user(&name, READER_PASSWORD);
-            builder = builder.permissions(&name, "/", permissions);
-        }
-        if let Some(definition) = queue.policy() {
-            builder = builder.definitions(format!(
-                r#"{{"policies": [{{"vhost": "/", "name": "{name}", "pattern": "^{name}$",
-                    "apply-to": "queues", "priority": 0, "definition": {definition}}}]}}"#
-            ))?;
-        }
-
-        let backend = Backend::InMemory(builder.start().await?);
-        Ok(Self { backend, name })
+    pub(crate) async fn start(settings: Settings, rabbitmq: Option<&RabbitMq>) -> Result<Self> {
+        let backend = match rabbitmq {
+            Some(rabbitmq) => Backend::Real(Box::new(rabbitmq.set_up(&settings)?)),
+            None => Backend::InMemory(start_in_memory(&settings).await?),
+        };
+        Ok(Self { backend, settings })
     }
 
-    pub(crate) fn real(rabbitmq: &RabbitMq, world: World, queue: &Queue) -> Result<Self> {
-        let name = queue.name.clone();
-        if world.access == Access::ReadOnly {
-            rabbitmq.control(&["add_user", &name, READER_PASSWORD])?;
-            rabbitmq.control(&["set_permissions", &name, "^$", "^$", ".*"])?;
-        }
-        if let Some(definition) = queue.policy() {
-            rabbitmq.control(&["set_policy", &name, &format!("^{name}$"), &definition])?;
-        }
-
-        let backend = Backend::Real(Box::new(rabbitmq.clone()));
-        Ok(Self { backend, name })
-    }
-
-    /// Removes the user and the policy that [`real`](Self::real) has added.
-    pub(crate) fn clean_up(&self, world: World, queue: &Queue) -> Result {
+    /// Removes what [`start`](Self::start) has added to a real broker.
+    pub(crate) fn clean_up(&self) -> Result {
         let Backend::Real(rabbitmq) = &self.backend else {
             return Ok(());
         };
-        if world.access == Access::ReadOnly {
-            rabbitmq.control(&["delete_user", &self.name])?;
+        let settings = &self.settings;
+        if settings.access == Access::ReadOnly {
+            rabbitmq.control(&["delete_user", &settings.name])?;
         }
-        if queue.policy().is_some() {
-            rabbitmq.control(&["clear_policy", &self.name])?;
+        if settings.default_queue_type.is_some() {
+            rabbitmq.control(&["delete_vhost", &settings.name])?;
+        } else if settings.policy.is_some() {
+            rabbitmq.control(&["clear_policy", &settings.name])?;
         }
         Ok(())
     }
@@ -144,10 +153,35 @@ impl Node {
 
         let options = match access {
             Access::Full => options,
-            Access::ReadOnly => options.credentials(&self.name, READER_PASSWORD),
+            Access::ReadOnly => options.credentials(&self.settings.name, READER_PASSWORD),
         };
         Connection::open_over(client_end, options).await
     }
+}
+
+async fn start_in_memory(settings: &Settings) -> Result<Broker> {
+    let name = &settings.name;
+    let mut builder = Broker::builder().version(match settings.version {
+        Version::V4_3 => amqp_broker::Version::V4_3,
+        Version::V4_0 => amqp_broker::Version::V4_0,
+    });
+    if let Some(kind) = settings.default_queue_type.map(QueueType::as_str) {
+        builder = builder.definitions(format!(
+            r#"{{"vhosts": [{{"name": "/", "metadata": {{"default_queue_type": "{kind}"}}}}]}}"#
+        ))?;
+    }
+    if settings.access == Access::ReadOnly {
+        let permissions = Permissions::new("^$", "^$", ".*")?;
+        builder = builder.user(name, READER_PASSWORD);
+        builder = builder.permissions(name, "/", permissions);
+    }
+    if let Some(definition) = &settings.policy {
+        builder = builder.definitions(format!(
+            r#"{{"policies": [{{"vhost": "/", "name": "{name}", "pattern": "^{name}$",
+                "apply-to": "queues", "priority": 0, "definition": {definition}}}]}}"#
+        ))?;
+    }
+    Ok(builder.start().await?)
 }
 
 async fn relay(

@@ -21,12 +21,23 @@ use crate::world::{PREFETCH, World};
 const BETWEEN_REJECTIONS: Duration = Duration::from_millis(250);
 /// Lets returned messages and dead letters arrive before the fresh ones.
 const BEFORE_FRESH_MESSAGES: Duration = Duration::from_millis(200);
-const DRAIN_TIME: Duration = Duration::from_secs(1);
+pub(crate) const DRAIN_TIME: Duration = Duration::from_secs(1);
 
 /// The number of a message.
 pub(crate) fn id_of(body: &[u8]) -> u32 {
     let id = String::from_utf8_lossy(body).trim_start().parse();
     id.expect("a body is a number")
+}
+
+/// Takes all messages of a queue, which need not exist.
+pub(crate) async fn drain(connection: &Connection, queue: &str) -> Result<Vec<u32>> {
+    // A quorum queue with a single active consumer refuses basic.get.
+    let channel = connection.open_channel().await?;
+    let Ok(consumer) = channel.consume(Consume::new(queue).no_ack()).await else {
+        return Ok(Vec::new());
+    };
+    let ids = consumer.map_ok(|message| id_of(message.body()));
+    Ok(ids.take_until(sleep(DRAIN_TIME)).try_collect().await?)
 }
 
 pub(crate) struct Operator {
@@ -86,17 +97,6 @@ impl Operator {
         let channel = self.connection.open_channel().await?;
         let passive = QueueDeclare::new(&self.queue.name).passive();
         Ok(channel.queue_declare(passive).await.is_ok())
-    }
-
-    /// Takes all messages of a queue, which need not exist.
-    pub(crate) async fn drain(&self, queue: &str) -> Result<Vec<u32>> {
-        // A quorum queue with a single active consumer refuses basic.get.
-        let channel = self.connection.open_channel().await?;
-        let Ok(consumer) = channel.consume(Consume::new(queue).no_ack()).await else {
-            return Ok(Vec::new());
-        };
-        let ids = consumer.map_ok(|message| id_of(message.body()));
-        Ok(ids.take_until(sleep(DRAIN_TIME)).try_collect().await?)
     }
 
     pub(crate) async fn clean_up(self) -> Result {

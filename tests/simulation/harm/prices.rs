@@ -3,7 +3,9 @@
 //! Add a price only for two worlds that look the same to the client and need opposite things, or
 //! for what RabbitMQ forces. A price that no world pays fails the run of every world.
 
+use crate::commits;
 use crate::harm::Harm;
+use crate::playable::Playable;
 use crate::queue::CONSUMER_TIMEOUT;
 use crate::words::{
     Access, DeadLetters, Event, History, Interface, Kind, Property, Stated, Version,
@@ -14,7 +16,13 @@ pub(crate) struct Price {
     pub(crate) name: &'static str,
     pub(crate) reason: &'static str,
     harms: &'static [Harm],
-    applies: fn(World) -> bool,
+    worlds: Worlds,
+}
+
+/// Where a price may be paid.
+pub(crate) enum Worlds {
+    Reading(fn(World) -> bool),
+    Commits(fn(commits::World) -> bool),
 }
 
 pub(crate) static PRICES: &[Price] = &[
@@ -24,21 +32,23 @@ pub(crate) static PRICES: &[Price] = &[
                  drops its head above a number of bytes. To the client, that queue looks like one \
                  whose delivery limit would drop them all.",
         harms: &[Harm::LosesMessages, Harm::Sidelines],
-        applies: |world| world.property == Property::Bytes && seems_at_limit(world),
+        worlds: Worlds::Reading(|world| world.property == Property::Bytes && seems_at_limit(world)),
     },
     Price {
         name: "near-limit",
         reason: "From half of the delivery limit, the guard may slow, reorder or park, because the \
                  next call might crash. With a limit of 1 or 2, that begins at the first failure.",
         harms: &[Harm::Sidelines, Harm::Reorders, Harm::Slows],
-        applies: seems_near_limit,
+        worlds: Worlds::Reading(seems_near_limit),
     },
     Price {
         name: "impatient-reader",
         reason: "A reader that gives up after less than a second can meet the pause of an \
                  isolation. The messages that start one look like those of a crash.",
         harms: &[Harm::Stalls, Harm::Slows],
-        applies: |world| world.interface == Interface::DrainJob && has_suspects(world),
+        worlds: Worlds::Reading(|world| {
+            world.interface == Interface::DrainJob && has_suspects(world)
+        }),
     },
     Price {
         name: "order-at-stop",
@@ -46,10 +56,10 @@ pub(crate) static PRICES: &[Price] = &[
                  before, or if the client does not know of that setting. Only a close would keep \
                  their order, and that counts as a failure.",
         harms: &[Harm::Reorders],
-        applies: |world| {
+        worlds: Worlds::Reading(|world| {
             let has_failed = world.kind == Kind::Quorum && world.history != History::Fresh;
             world.event == Event::Stop && (has_failed || world.stated != Stated::All)
-        },
+        }),
     },
     Price {
         name: "order-in-outage",
@@ -57,16 +67,18 @@ pub(crate) static PRICES: &[Price] = &[
                  its consumer. An unstated single active consumer looks like a queue whose low limit \
                  would drop the whole prefetch.",
         harms: &[Harm::Reorders],
-        applies: |world| world.stated == Stated::Nothing && world.outage_cuts().count() > 0,
+        worlds: Worlds::Reading(|world| {
+            world.stated == Stated::Nothing && world.outage_cuts().count() > 0
+        }),
     },
     Price {
         name: "order-at-low-start",
         reason: "Before 4.3, batches start with a low prefetch on a stated quorum queue, and each \
                  rise needs another consumer. A passive topology can hide a single active one.",
         harms: &[Harm::Reorders],
-        applies: |world| {
+        worlds: Worlds::Reading(|world| {
             starts_low(world) && world.stated == Stated::Partly && world.history != History::Fresh
-        },
+        }),
     },
     Price {
         name: "excess-at-low-start",
@@ -75,14 +87,14 @@ pub(crate) static PRICES: &[Price] = &[
                  Without that start, one crashing message would take the whole prefetch with it at \
                  any limit.",
         harms: &[Harm::LosesMessages, Harm::Sidelines, Harm::Slows],
-        applies: |world| {
+        worlds: Worlds::Reading(|world| {
             let exceeds_limit = matches!(
                 (world.property, world.event),
                 (Property::Limit0, Event::Outage1Cut)
                     | (Property::Limit1, Event::Crash | Event::AllSlow)
             );
             starts_low(world) && exceeds_limit
-        },
+        }),
     },
     Price {
         name: "last-delivery",
@@ -90,11 +102,11 @@ pub(crate) static PRICES: &[Price] = &[
                  the process. If it cannot save them at their last delivery, another fault drops \
                  some that a faster program would have handled.",
         harms: &[Harm::LosesMessages, Harm::Sidelines],
-        applies: |world| {
+        worlds: Worlds::Reading(|world| {
             let is_last = world.history.failures() == real_limit(world);
             let has_fault = matches!(world.event, Event::Stop | Event::Cut | Event::AllSlow);
             is_last && has_fault && !can_save(world)
-        },
+        }),
     },
     Price {
         name: "dropped-get",
@@ -102,18 +114,34 @@ pub(crate) static PRICES: &[Price] = &[
                  message. The client leaves it to a stated dead-letter exchange, and cannot always \
                  save it.",
         harms: &[Harm::LosesMessages, Harm::Sidelines],
-        applies: |world| {
+        worlds: Worlds::Reading(|world| {
             let is_dropped = world.interface == Interface::Get && world.event == Event::Outage;
             let states_exchange =
                 world.stated == Stated::All && world.dead_letters == DeadLetters::ByKey;
             is_dropped && world.version == Version::V4_3 && (states_exchange || !can_save(world))
-        },
+        }),
+    },
+    Price {
+        name: "commit-in-steps",
+        reason: "A commit with confirms stores its messages one by one, and its acks after them. So \
+                 a crash or a cut can tear it, and the repeat makes duplicates. RabbitMQ has no \
+                 other way to tell that a quorum queue has rejected a message.",
+        harms: &[Harm::Tears, Harm::Repeats],
+        worlds: Worlds::Commits(|world| world.gets_confirms() && world.is_interrupted()),
+    },
+    Price {
+        name: "growing-pauses",
+        reason: "A subscription that loses its channel again and again waits longer each time. A \
+                 broker that takes each consumer and drops it at once looks the same, and would be \
+                 flooded.",
+        harms: &[Harm::Slows],
+        worlds: Worlds::Commits(commits::World::keeps_losing_consumer),
     },
 ];
 
-pub(crate) fn find(world: World, harm: Harm) -> Option<&'static Price> {
+pub(crate) fn find(world: impl Playable, harm: Harm) -> Option<&'static Price> {
     let mut prices = PRICES.iter();
-    prices.find(|price| price.harms.contains(&harm) && (price.applies)(world))
+    prices.find(|price| price.harms.contains(&harm) && world.is_among(&price.worlds))
 }
 
 /// RabbitMQ's delivery limit for a quorum queue that sets none.

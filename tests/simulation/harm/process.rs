@@ -1,7 +1,6 @@
 //! One life of a program, and the logic that both programs share.
 
-use std::future::pending;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_client::Connection;
@@ -9,6 +8,7 @@ use amqp_client::error::Error;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::links::Links;
 use crate::scene::{Call, Scene};
 use crate::words::{Event, Interface};
 use crate::world::MARKED;
@@ -29,27 +29,21 @@ pub(crate) struct Process {
     pub(crate) scene: Arc<Scene>,
     /// Asks the program to stop.
     pub(crate) stop: CancellationToken,
-    /// Ends the process at once, with its connections.
-    pub(crate) kill: CancellationToken,
-    /// Breaks the connections that are open now.
-    links: Mutex<CancellationToken>,
+    pub(crate) links: Links,
 }
 
 impl Process {
     pub(crate) fn new(scene: Arc<Scene>) -> Arc<Self> {
-        let kill = CancellationToken::new();
         Arc::new(Self {
             stop: scene.end.child_token(),
-            links: Mutex::new(kill.child_token()),
-            kill,
+            links: Links::new(),
             scene,
         })
     }
 
     pub(crate) async fn connect(self: Arc<Self>) -> Result<Connection, Error> {
-        self.stand_still_if_killed().await;
-        let cut = self.links.lock().unwrap().clone();
-        self.scene.node.connect(self.scene.world.access, cut).await
+        let scene = &self.scene;
+        self.links.connect(&scene.node, scene.world.access).await
     }
 
     /// The handler. After `Ok`, the program acks or rejects each message, as its world says.
@@ -70,7 +64,7 @@ impl Process {
         }
         sleep(time / 2).await;
 
-        self.stand_still_if_killed().await;
+        self.links.stand_still_if_killed().await;
         let calls = ids.iter().map(|&id| Call { id, start, end });
         scene.calls.lock().unwrap().extend(calls);
         Ok(())
@@ -103,7 +97,7 @@ impl Process {
         for time in cuts.map(|offset| self.scene.start + offset) {
             if time > Instant::now() {
                 sleep_until(time).await;
-                self.cut();
+                self.links.cut();
             }
         }
     }
@@ -120,23 +114,10 @@ impl Process {
         let is_first_time = !self.scene.event_has_come.is_cancelled();
         self.scene.event_has_come.cancel();
         match self.scene.world.event {
-            Event::Crash => self.kill.cancel(),
+            Event::Crash => self.links.kill.cancel(),
             Event::Stop if is_first_time => self.stop.cancel(),
-            Event::Cut if is_first_time => self.cut(),
+            Event::Cut if is_first_time => self.links.cut(),
             _ => {}
-        }
-    }
-
-    fn cut(&self) {
-        let mut links = self.links.lock().unwrap();
-        links.cancel();
-        *links = self.kill.child_token();
-    }
-
-    /// The tasks that a client has spawned outlive the process, and must have no effect.
-    async fn stand_still_if_killed(&self) {
-        if self.kill.is_cancelled() {
-            pending().await
         }
     }
 }

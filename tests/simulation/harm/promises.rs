@@ -2,6 +2,7 @@
 //!
 //! Without these, a client that protects nothing would pass. The sample has all of them.
 
+use crate::playable::Playable;
 use crate::world::World;
 
 /// Each entry has the words of some worlds.

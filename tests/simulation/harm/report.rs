@@ -4,28 +4,29 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::harm::Harm;
-use crate::outcome::Outcome;
+use crate::playable::Playable;
 use crate::prices::{PRICES, Price};
 use crate::verdict::Verdict;
-use crate::world::World;
 
 /// How many harmed worlds a failure names.
 const MOST_NAMED: usize = 30;
 
 pub(crate) struct Comparison {
-    world: World,
-    client: Outcome,
-    plain: Outcome,
     verdict: Verdict,
+    /// Has no times. Its fields are separated by spaces.
+    line: String,
+    /// Both outcomes in full.
+    details: String,
 }
 
 impl Comparison {
-    pub(crate) fn new(world: World, client: Outcome, plain: Outcome) -> Self {
+    pub(crate) fn new<W: Playable>(world: W, client: &W::Outcome, plain: &W::Outcome) -> Self {
+        let verdict = Verdict::new(world, client, plain);
+        let harm = verdict.harm().map_or("-", Harm::word);
         Self {
-            verdict: Verdict::new(world, &client, &plain),
-            world,
-            client,
-            plain,
+            verdict,
+            line: format!("{world} {verdict} {harm} client: {client} plain: {plain}"),
+            details: format!("client: {client:?}\nplain: {plain:?}"),
         }
     }
 
@@ -34,12 +35,9 @@ impl Comparison {
     }
 }
 
-/// One line without times, whose fields are separated by spaces.
 impl fmt::Display for Comparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let harm = self.verdict.harm().map_or("-", Harm::word);
-        write!(f, "{} {} {harm}", self.world, self.verdict)?;
-        write!(f, " client: {} plain: {}", self.client, self.plain)
+        f.write_str(&self.line)
     }
 }
 
@@ -54,7 +52,7 @@ impl Report {
     /// Counts the verdicts. For a single world, gives both outcomes in full.
     pub(crate) fn summary(&self) -> String {
         if let [only] = &self.0[..] {
-            return format!("{only}\nclient: {:?}\nplain: {:?}", only.client, only.plain);
+            return format!("{only}\n{}", only.details);
         }
 
         let mut counts = BTreeMap::new();

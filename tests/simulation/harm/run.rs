@@ -8,9 +8,11 @@ use futures_util::future::try_join_all;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::node::{Node, RabbitMq};
-use crate::operator::Operator;
+use crate::links::RESTART_DELAY;
+use crate::node::{Node, RabbitMq, Settings};
+use crate::operator::{Operator, drain};
 use crate::outcome::{Outcome, Remains};
+use crate::playable::Program;
 use crate::process::Process;
 use crate::queue::{MESSAGE_TTL, Queue};
 use crate::scene::Scene;
@@ -19,7 +21,6 @@ use crate::world::World;
 use crate::{Result, plain, with_client};
 
 const STANDBY_DELAY: Duration = Duration::from_millis(100);
-const RESTART_DELAY: Duration = Duration::from_millis(500);
 const MOST_STARTS: u32 = 30;
 /// A run ends when no call has been made for this time.
 const IDLE_TIME: Duration = Duration::from_secs(12);
@@ -28,49 +29,24 @@ const EVENT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of the first message of a queue that has replaced the old one.
 const FIRST_REPLACEMENT: u32 = 1000;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Program {
-    WithClient,
-    Plain,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy)]
 pub(crate) struct Run {
-    world: World,
-    program: Program,
+    pub(crate) world: World,
+    pub(crate) program: Program,
 }
 
 impl Run {
-    /// Worlds that a program cannot tell apart have the same run.
-    pub(crate) fn new(world: World, program: Program) -> Self {
-        let world = match program {
-            Program::WithClient => world,
-            Program::Plain => plain::representative(world),
-        };
-        Self { world, program }
-    }
-
-    /// Plays in real time on `rabbitmq`, or else in virtual time on a broker in memory.
-    pub(crate) fn play(self, rabbitmq: Option<&RabbitMq>) -> Outcome {
-        if rabbitmq.is_none() {
-            fastrand::seed(1);
-        }
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .start_paused(rabbitmq.is_none())
-            .build();
-
-        let outcome = runtime.unwrap().block_on(self.set_up_and_play(rabbitmq));
-        outcome.unwrap_or_else(|error| panic!("{} cannot be played: {error}", self.world))
-    }
-
-    async fn set_up_and_play(self, rabbitmq: Option<&RabbitMq>) -> Result<Outcome> {
+    pub(crate) async fn play(self, rabbitmq: Option<&RabbitMq>) -> Result<Outcome> {
         let world = self.world;
         let queue = Queue::new(world);
-        let node = match rabbitmq {
-            Some(rabbitmq) => Node::real(rabbitmq, world, &queue)?,
-            None => Node::in_memory(world, &queue).await?,
+        let settings = Settings {
+            name: queue.name.clone(),
+            version: world.version,
+            access: world.access,
+            policy: queue.policy(),
+            default_queue_type: None,
         };
+        let node = Node::start(settings, rabbitmq).await?;
         let operator = Operator {
             connection: node.connect(Access::Full, CancellationToken::new()).await?,
             world,
@@ -83,7 +59,7 @@ impl Run {
 
         if rabbitmq.is_some() {
             operator.clean_up().await?;
-            scene.node.clean_up(world, &scene.queue)?;
+            scene.node.clean_up()?;
         }
         Ok(outcome)
     }
@@ -111,9 +87,9 @@ impl Run {
 
         let remains = Remains {
             queue_exists,
-            waiting: operator.drain(&scene.queue.name).await?,
-            dead: operator.drain(&scene.queue.dead()).await?,
-            parked: operator.drain(&scene.queue.parked()).await?,
+            waiting: drain(&operator.connection, &scene.queue.name).await?,
+            dead: drain(&operator.connection, &scene.queue.dead()).await?,
+            parked: drain(&operator.connection, &scene.queue.parked()).await?,
         };
         Ok(Outcome::new(scene, expected, &remains))
     }
@@ -147,11 +123,11 @@ impl Run {
         };
         tokio::select! {
             biased;
-            () = process.kill.cancelled() => {}
+            () = process.links.kill.cancelled() => {}
             _ = program => {}
             () = network => {}
         }
-        process.kill.cancel();
+        process.links.kill.cancel();
     }
 }
 

@@ -1,7 +1,7 @@
 //! Which worlds to play.
 
-use crate::families::every_world;
-use crate::promises;
+use crate::commits;
+use crate::playable::Playable;
 use crate::world::World;
 
 /// The sample has about one of so many worlds.
@@ -20,15 +20,21 @@ impl Selection {
         match std::env::var("AMQP_HARM_WORLDS") {
             Err(_) => Self::Sample,
             Ok(text) if text == "every" => Self::Every,
-            Ok(text) => Self::Words(text),
+            Ok(text) => {
+                for list in text.split_whitespace() {
+                    let exists = has_world::<World>(list) || has_world::<commits::World>(list);
+                    assert!(exists, "no world has the words {list}");
+                }
+                Self::Words(text)
+            }
         }
     }
 
-    pub(crate) fn worlds(&self) -> Vec<World> {
-        let mut worlds = Vec::from_iter(every_world());
+    pub(crate) fn worlds<W: Playable>(&self) -> Vec<W> {
+        let mut worlds = Vec::from_iter(W::every());
         match self {
             Self::Every => {}
-            Self::Sample => worlds.retain(|world| is_in_sample(*world) || promises::covers(*world)),
+            Self::Sample => worlds.retain(|world| is_in_sample(*world) || world.is_always_played()),
             Self::Words(lists) => {
                 let lists = lists.split_whitespace();
                 let lists = lists.flat_map(|list| matching(&worlds, list));
@@ -41,11 +47,14 @@ impl Selection {
     }
 }
 
+pub(crate) fn has_world<W: Playable>(list: &str) -> bool {
+    W::every().iter().any(|world| world.has_words(list))
+}
+
 /// The whole name of a world selects that world alone.
-fn matching(worlds: &[World], list: &str) -> Vec<World> {
+fn matching<W: Playable>(worlds: &[W], list: &str) -> Vec<W> {
     let mut found = worlds.to_vec();
     found.retain(|world| world.has_words(list));
-    assert!(!found.is_empty(), "no world has the words {list}");
 
     match found.iter().find(|world| world.to_string() == list) {
         Some(world) => vec![*world],
@@ -54,7 +63,7 @@ fn matching(worlds: &[World], list: &str) -> Vec<World> {
 }
 
 /// Depends on the name alone, so that a new world or a new Rust leaves the others in the sample.
-fn is_in_sample(world: World) -> bool {
+fn is_in_sample(world: impl Playable) -> bool {
     const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
     const FNV_PRIME: u64 = 0x0100_0000_01b3;
 

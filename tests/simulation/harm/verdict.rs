@@ -2,11 +2,9 @@
 
 use std::fmt;
 
-use crate::harm::{self, Harm};
-use crate::outcome::Outcome;
+use crate::harm::Harm;
+use crate::playable::Playable;
 use crate::prices::{self, Price};
-use crate::promises;
-use crate::world::World;
 
 #[derive(Clone, Copy)]
 pub(crate) enum Verdict {
@@ -19,13 +17,13 @@ pub(crate) enum Verdict {
 
 impl Verdict {
     /// Where each program is worse in some way, the graver harm decides.
-    pub(crate) fn new(world: World, client: &Outcome, plain: &Outcome) -> Self {
-        if !client.lost.is_empty() && promises::covers(world) {
-            return Self::Harmed(Harm::LosesMessages);
+    pub(crate) fn new<W: Playable>(world: W, client: &W::Outcome, plain: &W::Outcome) -> Self {
+        if let Some(harm) = world.broken_promise(client) {
+            return Self::Harmed(harm);
         }
 
-        let ours = harm::gravest(world, client, plain);
-        let theirs = harm::gravest(world, plain, client);
+        let ours = world.gravest_harm(client, plain);
+        let theirs = world.gravest_harm(plain, client);
         match (ours, theirs) {
             (None, None) => Self::Same,
             (None, Some(theirs)) => Self::Better(theirs),

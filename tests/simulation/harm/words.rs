@@ -10,6 +10,9 @@ macro_rules! words {
         }
 
         impl $name {
+            #[allow(dead_code, reason = "not all words are combined freely")]
+            pub(crate) const ALL: &[Self] = &[$(Self::$variant),+];
+
             pub(crate) fn word(self) -> &'static str {
                 match self {
                     $(Self::$variant => $word,)+

@@ -1,12 +1,20 @@
 //! A world, and what its words mean for the program.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+use crate::harm::{self, Harm};
+use crate::node::RabbitMq;
+use crate::outcome::Outcome;
+use crate::playable::{Playable, Program};
+use crate::prices::Worlds;
+use crate::run::Run;
 use crate::words::{
     Access, DeadLetters, Event, History, Instances, Interface, Kind, Pace, Property, Stated,
     Version,
 };
+use crate::{Result, families, plain, promises};
 
 pub(crate) const PREFETCH: u16 = 20;
 pub(crate) const BATCH: u16 = 10;
@@ -35,28 +43,6 @@ pub(crate) struct World {
 }
 
 impl World {
-    fn words(self) -> [&'static str; 11] {
-        [
-            self.version.word(),
-            self.kind.word(),
-            self.property.word(),
-            self.dead_letters.word(),
-            self.stated.word(),
-            self.history.word(),
-            self.interface.word(),
-            self.event.word(),
-            self.instances.word(),
-            self.pace.word(),
-            self.access.word(),
-        ]
-    }
-
-    /// The words of `list` are separated by commas.
-    pub(crate) fn has_words(self, list: &str) -> bool {
-        let words = self.words();
-        list.split(',').all(|word| words.contains(&word))
-    }
-
     /// How many messages the queue has at the start. They are numbered from 0.
     pub(crate) fn messages(self) -> u32 {
         match (self.history, self.property) {
@@ -138,9 +124,62 @@ impl World {
     }
 }
 
+impl Playable for World {
+    type Outcome = Outcome;
+
+    fn every() -> BTreeSet<Self> {
+        families::every_world()
+    }
+
+    fn words(self) -> Vec<&'static str> {
+        vec![
+            self.version.word(),
+            self.kind.word(),
+            self.property.word(),
+            self.dead_letters.word(),
+            self.stated.word(),
+            self.history.word(),
+            self.interface.word(),
+            self.event.word(),
+            self.instances.word(),
+            self.pace.word(),
+            self.access.word(),
+        ]
+    }
+
+    fn version(self) -> Version {
+        self.version
+    }
+
+    fn is_always_played(self) -> bool {
+        promises::covers(self)
+    }
+
+    fn for_plain_program(self) -> Self {
+        plain::representative(self)
+    }
+
+    async fn play(self, program: Program, rabbitmq: Option<&RabbitMq>) -> Result<Outcome> {
+        let world = self;
+        Run { world, program }.play(rabbitmq).await
+    }
+
+    fn broken_promise(self, client: &Outcome) -> Option<Harm> {
+        (!client.lost.is_empty() && promises::covers(self)).then_some(Harm::LosesMessages)
+    }
+
+    fn gravest_harm(self, run: &Outcome, other: &Outcome) -> Option<Harm> {
+        harm::gravest(self, run, other)
+    }
+
+    fn is_among(self, worlds: &Worlds) -> bool {
+        matches!(worlds, Worlds::Reading(applies) if applies(self))
+    }
+}
+
 impl fmt::Display for World {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut words = self.words().to_vec();
+        let mut words = self.words();
         words.retain(|word| *word != Access::Full.word());
         f.write_str(&words.join(","))
     }
