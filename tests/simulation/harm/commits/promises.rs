@@ -44,7 +44,7 @@ pub(super) fn broken(world: World, client: &Outcome) -> Option<Harm> {
 }
 
 fn may_tear(world: World) -> bool {
-    let outlasts_deadline = matches!(world.target, Target::FullLong | Target::Full);
+    let outlasts_deadline = world.target == Target::FullLong || !can_finish(world);
     outlasts_deadline || world.is_interrupted() || world.event == Event::Timeout
 }
 
