@@ -44,7 +44,7 @@ impl Backoff {
         Backoff::new(Duration::from_millis(100), Duration::from_secs(10))
     }
 
-    /// For an attempt that costs a connection, or that waits for an operator.
+    /// For an attempt that costs a connection or leaves copies, or that waits for an operator.
     pub(super) fn slow() -> Self {
         Backoff::new(Duration::from_secs(1), Duration::from_secs(30))
     }

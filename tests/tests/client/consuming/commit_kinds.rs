@@ -150,23 +150,30 @@ async fn an_import_that_is_too_large_to_keep_is_a_transaction() {
 
 #[tokio::test(start_paused = true)]
 async fn a_queue_that_was_replaced_is_asked_again() {
-    let broker = broker_with(Classic).await;
-    let client = client_of(&broker, ConnectOptions::new(), bound(queue("out"))).await;
-    assert_eq!(kind_of_transaction(&broker, &client, 2).await, Transaction);
+    for reconnects in [false, true] {
+        let broker = broker_with(Classic).await;
+        let client = client_of(&broker, ConnectOptions::new(), bound(queue("out"))).await;
+        assert_eq!(kind_of_transaction(&broker, &client, 2).await, Transaction);
 
-    broker.queue("out").delete();
-    client
-        .publisher()
-        .publish("", "out", message(""))
-        .await
-        .unwrap_err();
-    let operator = client_of(&broker, ConnectOptions::new(), Topology::new()).await;
-    operator
-        .declare(bound(queue("out").queue_type(Quorum)))
-        .await
-        .unwrap();
-    sleep(Duration::from_secs(60)).await;
-    assert_eq!(kind_of_transaction(&broker, &client, 2).await, Confirms);
+        broker.queue("out").delete();
+        if !reconnects {
+            client
+                .publisher()
+                .publish("", "out", message(""))
+                .await
+                .unwrap_err();
+        }
+        let operator = client_of(&broker, ConnectOptions::new(), Topology::new()).await;
+        operator
+            .declare(bound(queue("out").queue_type(Quorum)))
+            .await
+            .unwrap();
+        if reconnects {
+            cut(&broker);
+        }
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(kind_of_transaction(&broker, &client, 2).await, Confirms);
+    }
 }
 
 /// Each attempt would leave a copy in the other queues of the result.
@@ -188,5 +195,5 @@ async fn the_pauses_of_a_rejected_result_grow_although_others_are_committed() {
         assert_eq!(job.commit(Ack).await.is_ok(), key == "other");
     }
     let attempts = nacks.times_applied();
-    assert!((6..40).contains(&attempts), "{attempts}");
+    assert!((4..20).contains(&attempts), "{attempts}");
 }

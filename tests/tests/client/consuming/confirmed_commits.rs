@@ -276,6 +276,7 @@ async fn a_property_that_the_broker_refuses_never_tears_a_commit() {
         message("9").header("CC", "accounting"),
         message("9").header("BCC", 1),
         message("9").reply_to("amq.rabbitmq.reply-to"),
+        message("9").user_id("another"),
     ];
     for (user, password) in [("guest", "guest"), ("no-default", "secret")] {
         let options = quick(ConnectOptions::new().credentials(user, password));
@@ -382,6 +383,41 @@ async fn a_returned_result_is_sent_again_when_its_queue_is_restored() {
         assert!(result.unwrap().returned.is_empty(), "{out}");
         assert_eq!(stored(&broker, out), [7]);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_acked_result_is_handed_back_at_once_if_its_queue_cannot_be_restored() {
+    let binding = || Binding::queue("classic").to("amq.fanout");
+    let passive = || Topology::new().queue(queue("classic", Classic)).passive();
+    for topology in [
+        passive().binding(binding()),
+        passive().binding(binding()).passive(),
+    ] {
+        let (broker, _owner) = stage().await;
+        let client = connect(over_pipes(quick(ConnectOptions::new()), broker.clone())).await;
+        client.declare(topology).await.unwrap();
+        broker.queue("classic").delete();
+
+        assert!(broker.queue("in").put("7"));
+        let mut jobs = client.consume_tx(Consume::new("in")).await.unwrap();
+        let commit = forward(&mut jobs, "amq.fanout", "").await.commit(Ack);
+        let committed = timeout(SECOND, commit).await.unwrap().unwrap();
+        assert_eq!(committed.returned.len(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_kept_message_on_an_unknown_route_ends_with_its_connection() {
+    let (broker, client) = stage().await;
+    broker.queue("unknown").declare();
+    let mut transaction = begin(&client, &["unknown"]).await;
+    reconnected(&client, || cut(&broker)).await;
+    let result = transaction.commit().await;
+    assert!(
+        matches!(result, Err(CommitError::NotCommitted(_))),
+        "{result:?}"
+    );
+    assert_eq!(broker.queue("unknown").ready(), 0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -219,6 +219,29 @@ async fn a_retired_binding_of_a_passive_topology_holds_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_ordered_relay_learns_whether_the_binding_or_the_queue_is_gone() {
+    let retired = Binding::queue("sick").to("x").key("retired");
+    let (broker, client) = declared(sick_queue().binding(retired).passive()).await;
+    broker.queue("well").delete();
+    let first_of = async |keys: [&str; 2]| {
+        let mut batch = client.publisher().ordered().batch();
+        for key in keys {
+            batch.add("x", key, message(""));
+        }
+        batch.finish().await.remove(0)
+    };
+
+    let reason = first_of(["retired", "both"]).await.unwrap_err().reason;
+    assert!(
+        matches!(reason, FailureReason::Unroutable { .. }),
+        "{reason:?}"
+    );
+    sleep(Duration::from_secs(1)).await;
+    broker.queue("sick").delete();
+    assert_not_restored(first_of(["both", "both"]).await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_locked_exclusive_queue_holds_nothing() {
     let exclusive = || QueueDeclare::new("mine").exclusive();
     let binding = Binding::queue("mine").to("x").key("#");

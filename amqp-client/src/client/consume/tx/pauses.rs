@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::client::backoff::Backoff;
 
 /// A delivery that has not failed for this time is forgotten.
-const MEMORY: Duration = Duration::from_secs(60);
+const MEMORY: Duration = Duration::from_secs(120);
 
 /// By the number of the delivery tag.
 #[derive(Default)]
@@ -31,7 +31,7 @@ impl Pauses {
 
         let next_of = |tag| {
             let pause = self.0.entry(tag).or_insert_with(|| Pause {
-                backoff: Backoff::steady(),
+                backoff: Backoff::slow(),
                 failed_at: now,
             });
             pause.failed_at = now;

@@ -16,6 +16,7 @@ use super::{Transactions, warn_if_no_rollback};
 use crate::api::{Committed, TxChannel};
 use crate::client::publish::commit::Uncommitted;
 use crate::client::publish::confirmed::{self, WithConfirms};
+use crate::client::publish::decision::Policy;
 use crate::client::publish::failure::{FailureReason, NotSentReason};
 use crate::client::publish::full_queues::{FullQueues, Part};
 use crate::client::publish::held::Held;
@@ -26,7 +27,7 @@ use crate::client::session::pool::{Pool, PublishChannel};
 use crate::client::topology::commit_route::CommitRoute;
 use crate::client::topology::hold_for::HoldFor;
 use crate::driver::{Patience, Yielding};
-use crate::error::{Closed, CommitError, Error, NotSent};
+use crate::error::{Closed, CommitError, Error, NotSent, UsageError};
 use crate::message::{IdOrigin, Publication};
 use crate::proto::Behaviour;
 
@@ -259,11 +260,23 @@ impl Commit {
     /// Sets `is_sent` at the moment from which a drop of the future would leave a part undone.
     pub(super) async fn run(&mut self, is_sent: &AtomicBool) -> Result<Committed, CommitError> {
         let open = &mut self.open;
-        let needs_confirms = open.channel.is_none()
-            || !open.held.is_empty() && open.needs_confirms(open.commit_route, 0);
+        // A later message may have failed for that reason, and the first must not go on without it.
+        if open.commit_route == CommitRoute::Unknown
+            && open.sent.is_empty()
+            && !open.pool.connection.is_open()
+        {
+            let closed = open.pool.connection.closed().await;
+            return Err(CommitError::NotCommitted(UsageError::ConnectionClosed(
+                closed,
+            )));
+        }
+
+        let is_kept_for_confirms =
+            !open.held.is_empty() && open.needs_confirms(open.commit_route, 0);
         let held = [std::mem::take(&mut open.held)];
-        let needs_confirms =
-            needs_confirms || confirmed::exceeds_transaction(&self.shared.precheck, &held);
+        let needs_confirms = is_kept_for_confirms
+            || open.channel.is_none()
+            || confirmed::exceeds_transaction(&self.shared.precheck, &held);
         let result = match needs_confirms {
             true => Box::pin(self.with_confirms(&held, is_sent)).await,
             false => self.in_transaction(&held[0]).await,
@@ -302,13 +315,11 @@ impl Commit {
         is_sent.store(true, Ordering::Relaxed);
         let mut committed = (self.open.commit(&self.publisher.client, &Held::default())).await?;
         self.open.channel = None;
-        let rest = commit
-            .send(None)
-            .await
-            .map_err(|failed| match has_earlier {
-                true => failed.error.after_partial_effect(),
-                false => failed.error,
-            })?;
+        let rest = commit.send(Policy::COMMIT, None).await;
+        let rest = rest.map_err(|failed| match has_earlier {
+            true => failed.error.after_partial_effect(),
+            false => failed.error,
+        })?;
         committed.returned.extend(rest.returned);
         Ok(committed)
     }

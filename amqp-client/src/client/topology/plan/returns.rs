@@ -38,6 +38,8 @@ pub(in crate::client) enum ReturnedRoute {
     NoQueue,
     /// The message should have reached a queue, so a repair may help.
     Repairable,
+    /// The same, but only a check can tell whether its queue or its assumed binding is gone.
+    BeingChecked,
     /// The same, but the repair of an item on its way has failed.
     NotRestored,
 }
@@ -87,7 +89,7 @@ impl Plan {
         {
             ReturnedRoute::NotRestored
         } else if checks.any(|check| !check.has_failed) {
-            ReturnedRoute::Repairable
+            ReturnedRoute::BeingChecked
         } else {
             ReturnedRoute::NoQueue
         }

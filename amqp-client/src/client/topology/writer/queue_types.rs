@@ -46,7 +46,7 @@ impl Writer {
         }
     }
 
-    /// Returns the route of a message. First asks, once, about each of its queues that the topology
+    /// Returns the route of a message. First asks, once for each connection, about each of its queues that the topology
     /// has without a type. Is cancel safe.
     pub(in crate::client) async fn commit_route(&self, publication: &Publication) -> CommitRoute {
         let lookup = self.look_up(publication);
