@@ -100,6 +100,7 @@ async fn commit(user: &mut User, batch: Vec<TxDelivery>, queue: usize, reader: u
     let mut is_doomed: bool = false;
     let number = stage.ledger().commits.len();
     let (mut settled, mut acked) = (Vec::new(), Vec::new());
+    let mut results = 0;
     for mut delivery in batch {
         let (id, mut exchange) = (id_of(delivery.body()), "");
         let verdict = match user.random.index(30) {
@@ -125,6 +126,7 @@ async fn commit(user: &mut User, batch: Vec<TxDelivery>, queue: usize, reader: u
             let result = Message::new(format!("{number:06}{id:06}"));
             delivery.publish(exchange, RESULTS, result).unwrap();
             user.service.tally().published.sent += 1;
+            results += u64::from(verdict.is_some());
         }
         acked.extend((verdict == Some(Verdict::Ack)).then_some(id));
         settled.extend(verdict.map(|verdict| (delivery, verdict)));
@@ -172,6 +174,8 @@ async fn commit(user: &mut User, batch: Vec<TxDelivery>, queue: usize, reader: u
             }
         }
         None => {
+            // A commit that was sent goes on, and only the metrics tell of its returned results.
+            user.service.tally().other_failures += results;
             // The deliveries are dropped with the call.
             ids.into_iter().for_each(|id| stage.requeues(id));
             Told::Unknown

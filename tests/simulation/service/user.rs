@@ -31,7 +31,7 @@ pub(super) struct Service {
 #[derive(Default)]
 pub(super) struct Tally {
     pub(super) published: Outcomes,
-    /// The failed publishes that are not in `published`.
+    /// The publishes that have failed, or may have, and are not in `published`.
     pub(super) other_failures: u64,
     pub(super) delivered: u64,
     /// When a task last found the client ready.
