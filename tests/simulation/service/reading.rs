@@ -217,6 +217,10 @@ async fn read(
     let (began, started) = (user.ready_at, stage.now());
     loop {
         let (asked_at, has_room) = (user.begin_wait(), holding.has_room());
+        // Health says nothing of a subscription while its consume has not returned.
+        if user.ready_at <= started {
+            user.ready_at = began;
+        }
         let item = tokio::select! {
             biased;
             () = &mut end => break,
