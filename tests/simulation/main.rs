@@ -113,12 +113,6 @@ fn run_seed(simulation: Simulation, seed: u64, case: &str) {
     );
 }
 
-/// In this seed a relay commits while its silent connection waits for close-ok.
-#[test]
-fn a_commit_on_a_closing_connection_does_not_spin() {
-    run_seed(SERVICES, 905_040, "commit on a closing connection");
-}
-
 /// In this seed the main connection is lost while a consumer on the spare one has unread messages.
 #[test]
 fn the_close_of_the_spare_connection_takes_no_message_to_its_delivery_limit() {

@@ -147,10 +147,7 @@ impl ClientEnd {
             MethodId::BASIC_PUBLISH => stage.wires().all[number].publishes += 1,
             MethodId::CHANNEL_CLOSE | MethodId::CONNECTION_CLOSE => match frame.method() {
                 Some(Method::ChannelClose(it)) => close(it.reply_code, it.reply_text.as_bytes()),
-                Some(Method::ConnectionClose(it)) => {
-                    stage.wires().all[number].is_closing = true;
-                    close(it.reply_code, it.reply_text.as_bytes());
-                }
+                Some(Method::ConnectionClose(it)) => close(it.reply_code, it.reply_text.as_bytes()),
                 _ => {}
             },
             _ => {}

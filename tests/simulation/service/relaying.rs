@@ -18,7 +18,7 @@ use super::ledger::{Commit, Told};
 use super::plan::{RESULTS, Stay};
 use super::progress::Work;
 use super::reading::{Reading, begins_again, end_of, enrol};
-use super::stage::{Stage, Wire, id_of};
+use super::stage::{Stage, id_of};
 use super::user::User;
 
 /// Fills the queue of the relays, without a client.
@@ -161,12 +161,6 @@ async fn commit(user: &mut User, batch: Vec<TxDelivery>, queue: usize, reader: u
         }
         Some(Err(CommitError::NotCommitted(_))) if is_doomed => Told::InNoQueue,
         Some(Err(error)) => {
-            let is_closing = |wire: &Wire| {
-                wire.service == user.service.number && wire.is_open && wire.is_closing
-            };
-            if stage.wires().all.iter().any(is_closing) {
-                stage.saw("commit on a closing connection");
-            }
             user.failed_since("a commit", since.min(user.ready_at), &error);
             match error {
                 CommitError::NotCommitted(_) | CommitError::NotSent(_) => Told::InNoQueue,

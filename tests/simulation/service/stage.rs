@@ -62,8 +62,6 @@ pub(super) struct Wires {
 pub(super) struct Wire {
     pub(super) service: usize,
     pub(super) is_open: bool,
-    /// One side has sent connection.close.
-    pub(super) is_closing: bool,
     pub(super) channels: Vec<u16>,
     /// How often the client has sent basic.publish.
     pub(super) publishes: u64,

@@ -5,6 +5,7 @@ use std::future::pending;
 use amqp_broker::Version;
 use amqp_client::Overflow;
 use amqp_client::prelude::*;
+use futures_util::FutureExt;
 use tokio::time::{sleep, timeout};
 
 use super::backlog::Queue::*;

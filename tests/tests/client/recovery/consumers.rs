@@ -1,18 +1,19 @@
 //! How a subscription resumes after it has lost its consumer, its channel or its connection.
 
-use amqp_client::client::{Item, Settled};
+use amqp_client::client::{Item, Settled, Verdict};
 use amqp_client::codec::{Method, MethodId, ReplyCode, basic, channel, connection, short};
-use amqp_client::{Consume, StreamOffset, table};
+use amqp_client::{Consume, QueueType, StreamOffset, table};
 use amqp_tests::Peer;
 use amqp_tests::peer::Greeting;
 use amqp_tests::wire::Event;
 use tokio::io::DuplexStream;
 use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
 use crate::scripted::{
-    RPC_DEADLINE, accept_consumer, connected, consume_ok, next_method, scripted,
+    RPC_DEADLINE, Servers, accept_consumer, accept_declare, connected, consume_ok,
+    greeting_of_rabbitmq, next_method, scripted,
 };
 
 #[tokio::test]
@@ -191,6 +192,43 @@ async fn a_consumer_that_gets_no_answer_moves_to_the_spare_connection() {
     let mut spare = servers.accept().await;
     accept_consumer(&mut spare).await;
     until("the consumer", || client.health().is_ready()).await;
+}
+
+/// Each commit would fail without a wait, so on one thread the close would never reach its deadline.
+#[tokio::test(start_paused = true)]
+async fn a_delivery_whose_commit_fails_on_a_closing_connection_is_not_handed_out_again() {
+    let (client, mut peer, _servers) = connected().await;
+    let server = async {
+        peer.open_tx_channel().await;
+        accept_consumer(&mut peer).await
+    };
+    let subscribing = client.consume_tx(Consume::new("work").tag("relay"));
+    let (subscription, channel) = tokio::join!(subscribing, server);
+    let mut subscription = subscription.unwrap();
+    peer.send_deliver(channel, "relay", 1, &basic::Properties::EMPTY, b"tea")
+        .await;
+    let mut delivery = soon("a delivery", subscription.next()).await.unwrap();
+    delivery.publish("", "results", message("tea")).unwrap();
+
+    // The client closes a connection whose token has expired. The broker does not answer that.
+    let server = async {
+        let (channel, _) = next_method::<basic::Get>(&mut peer).await.unwrap();
+        let text = "ACCESS_REFUSED - access to queue 'work' in vhost '/' refused for user 'guest', \
+                    backend rabbit_auth_backend_oauth2 returned an error: Provided JWT token has \
+                    expired at timestamp 1 (validated at 2)";
+        peer.close_channel(channel, ReplyCode::ACCESS_REFUSED, text)
+            .await;
+        next_method::<connection::Close>(&mut peer).await.unwrap();
+    };
+    tokio::select! {
+        biased;
+        () = server => {}
+        _ = client.get("work") => panic!("the get ends before the close begins"),
+    }
+
+    delivery.commit(Verdict::Ack).await.unwrap_err();
+    let again = timeout(Duration::from_secs(1), subscription.next()).await;
+    assert!(again.is_err(), "{again:?}");
 }
 
 /// The close of a connection would count against the delivery limit of its unread messages.
