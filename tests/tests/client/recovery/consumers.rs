@@ -194,6 +194,36 @@ async fn a_consumer_that_gets_no_answer_moves_to_the_spare_connection() {
     until("the consumer", || client.health().is_ready()).await;
 }
 
+/// A client whose next consumer of `work` starts on the spare connection. The main one is returned.
+async fn with_silent_queue(declare: QueueDeclare) -> (Client, Peer<DuplexStream>, Servers) {
+    let (client, mut main, servers) = connected().await;
+    let declaring = client.declare(Topology::new().queue(declare));
+    tokio::join!(declaring, accept_declare(&mut main))
+        .0
+        .unwrap();
+    let unanswered = next_method::<basic::Consume>(&mut main);
+    let (consumed, _) = tokio::join!(client.consume(Consume::new("work")), unanswered);
+    consumed.unwrap_err();
+    (client, main, servers)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_consumer_of_an_exclusive_queue_returns_to_the_main_connection_at_once() {
+    let declare = QueueDeclare::new("work").exclusive();
+    let (client, mut main, mut servers) = with_silent_queue(declare).await;
+    let server = async {
+        let mut spare = servers.accept().await;
+        let (channel, _) = next_method::<basic::Consume>(&mut spare).await.unwrap();
+        let refused_at = Instant::now();
+        spare
+            .close_channel(channel, ReplyCode::RESOURCE_LOCKED, "exclusive")
+            .await;
+        accept_consumer(&mut main).await;
+        assert_eq!(refused_at.elapsed(), Duration::ZERO);
+    };
+    tokio::join!(consume(&client, "work"), server);
+}
+
 /// Each commit would fail without a wait, so on one thread the close would never reach its deadline.
 #[tokio::test(start_paused = true)]
 async fn a_delivery_whose_commit_fails_on_a_closing_connection_is_not_handed_out_again() {
