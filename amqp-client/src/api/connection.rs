@@ -14,7 +14,7 @@ use crate::driver::discards::Discards;
 use crate::driver::{self, ConnectionCore, Shared, close_result};
 use crate::error::{Closed, Error, UsageError};
 use crate::names::short;
-use crate::proto::{Behaviour, ServerInfo};
+use crate::proto::{Behaviour, KnownType, ServerInfo};
 
 /// An open connection to a broker.
 ///
@@ -280,6 +280,10 @@ impl Connection {
     /// Makes a round trip on an open channel, if there is one.
     pub(crate) async fn round_trip(&self) -> Result<(), Error> {
         self.core.shared().round_trip().await
+    }
+
+    pub(crate) fn queue_type(&self, queue: &ShortStr<'_>) -> Option<KnownType> {
+        self.core.queue_type(queue)
     }
 
     pub(crate) fn broker(&self) -> Behaviour {

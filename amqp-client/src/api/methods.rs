@@ -14,6 +14,7 @@ use crate::declare::{
 use crate::driver::View;
 use crate::error::{Closed, Error};
 use crate::names::short;
+use crate::proto::KnownType;
 use crate::proto::{ChannelId, DeliveryTag, Gets};
 
 impl<M> Channel<M> {
@@ -469,10 +470,10 @@ impl<M> Channel<M> {
     }
 
     /// Tells the connection the type of a queue that it may not have declared itself.
-    pub(crate) fn note_quorum_queue(&self, queue: &ShortStr<'_>) {
+    pub(crate) fn note_queue_type(&self, queue: &ShortStr<'_>, known: KnownType) {
         // A channel that has ended reads no queue.
         let _ = self.core.with(|view| {
-            view.note_quorum_queue(queue);
+            view.note_queue_type(queue, known);
             Ok(())
         });
     }

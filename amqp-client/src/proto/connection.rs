@@ -204,6 +204,12 @@ impl<P: PublishData> Connection<P> {
         self.shared.broker
     }
 
+    /// Returns what the connection has recorded about the type of a queue.
+    #[cfg(feature = "tokio")]
+    pub(crate) fn queue_type(&self, queue: &ShortStr<'_>) -> Option<super::KnownType> {
+        self.shared.queue_types.get(queue)
+    }
+
     /// Returns the negotiated limits, or `None` if connection.tune has not arrived yet.
     pub fn negotiated(&self) -> Option<TuneOk> {
         self.negotiated

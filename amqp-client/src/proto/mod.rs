@@ -190,6 +190,8 @@ pub use input::Input;
 pub use login::{Answer, Authenticator, Challenge};
 pub use publishes::{ConfirmStatus, PublishData, PublishState, RoomNeeded};
 #[cfg(feature = "tokio")]
+pub(crate) use queue_types::KnownType;
+#[cfg(feature = "tokio")]
 pub(crate) use rpc::Gets;
 pub use trace::{trace_received, trace_sent};
 pub use view::{ChannelView, Permit};

@@ -14,7 +14,7 @@ const MAX_QUEUES: usize = 4096;
 
 /// What is known about the type of a queue. With a later variant, settlements need more care.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(super) enum KnownType {
+pub(crate) enum KnownType {
     #[default]
     Classic,
     Stream,

@@ -306,8 +306,8 @@ impl<P: PublishData> ChannelView<'_, P> {
     // ----- consuming -----
 
     /// Records the type of a queue that no reply on this connection has shown.
-    pub(crate) fn note_quorum_queue(&mut self, queue: &ShortStr<'_>) {
-        self.shared.queue_types.set(queue, KnownType::Quorum);
+    pub(crate) fn note_queue_type(&mut self, queue: &ShortStr<'_>, known: KnownType) {
+        self.shared.queue_types.set(queue, known);
     }
 
     /// The number of deliveries that have arrived and are not settled.

@@ -131,7 +131,7 @@ impl<P: PublishData> ChannelView<'_, P> {
             Some(Method::QueueDeclare(declare))
                 if KnownType::after(&declare) == KnownType::Quorum =>
             {
-                self.note_quorum_queue(&declare.queue);
+                self.note_queue_type(&declare.queue, KnownType::Quorum);
                 self.channel.send(method, self.shared);
             }
             Some(Method::QueueDelete(delete)) => {

@@ -224,6 +224,38 @@ async fn a_consumer_of_an_exclusive_queue_returns_to_the_main_connection_at_once
     tokio::join!(consume(&client, "work"), server);
 }
 
+/// Only a quorum queue needs a pause between many acks and the close of their channel.
+#[tokio::test(start_paused = true)]
+async fn the_spare_connection_knows_the_type_of_a_queue_that_the_main_one_has_declared() {
+    let declare = QueueDeclare::new("work").queue_type(QueueType::Classic);
+    let (client, _main, mut servers) = with_silent_queue(declare.durable()).await;
+    let server = async {
+        let mut spare = servers.accept_as(greeting_of_rabbitmq("4.3.0")).await;
+        (accept_consumer(&mut spare).await, spare)
+    };
+    let subscribing = client.consume(Consume::new("work").tag("reader"));
+    let (subscription, (channel, mut spare)) = tokio::join!(subscribing, server);
+    let mut subscription = subscription.unwrap();
+    let mut held = Vec::new();
+    for tag in 1..=20 {
+        spare
+            .send_deliver(channel, "reader", tag, &basic::Properties::EMPTY, b"tea")
+            .await;
+        held.push(next(&mut subscription).await);
+    }
+    drop(subscription);
+    let consumer_tag = spare.expect::<basic::Cancel>(channel).await.consumer_tag;
+    spare.send(channel, basic::CancelOk { consumer_tag }).await;
+
+    let acked_at = Instant::now();
+    for delivery in held {
+        delivery.ack();
+        spare.expect::<basic::Ack>(channel).await;
+    }
+    spare.accept_channel_close(channel).await;
+    assert_eq!(acked_at.elapsed(), Duration::ZERO);
+}
+
 /// Each commit would fail without a wait, so on one thread the close would never reach its deadline.
 #[tokio::test(start_paused = true)]
 async fn a_delivery_whose_commit_fails_on_a_closing_connection_is_not_handed_out_again() {
