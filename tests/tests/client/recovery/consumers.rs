@@ -256,6 +256,28 @@ async fn the_spare_connection_knows_the_type_of_a_queue_that_the_main_one_has_de
     assert_eq!(acked_at.elapsed(), Duration::ZERO);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_missing_queue_is_declared_again_although_its_consume_was_dropped() {
+    let (options, mut servers) = scripted();
+    let greeting = greeting_of_rabbitmq("4.3.0");
+    let (client, mut peer) = tokio::join!(connect(options), servers.accept_as(greeting));
+    let declaring = client.declare(durable("work"));
+    tokio::join!(declaring, accept_declare(&mut peer))
+        .0
+        .unwrap();
+    let (channel, _) = tokio::select! {
+        biased;
+        _ = client.consume(Consume::new("work")) => panic!("the broker has not answered"),
+        asked = next_method::<basic::Consume>(&mut peer) => asked.unwrap(),
+    };
+    sleep(Duration::from_millis(10)).await;
+
+    let text = "NOT_FOUND - no queue 'work' in vhost '/'";
+    peer.close_channel(channel, ReplyCode::NOT_FOUND, text)
+        .await;
+    assert_eq!(accept_declare(&mut peer).await, "work");
+}
+
 /// Each commit would fail without a wait, so on one thread the close would never reach its deadline.
 #[tokio::test(start_paused = true)]
 async fn a_delivery_whose_commit_fails_on_a_closing_connection_is_not_handed_out_again() {
