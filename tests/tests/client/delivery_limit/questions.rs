@@ -69,6 +69,32 @@ async fn an_isolation_counts_once_against_a_good_message() {
     assert_eq!(counts, [6, 7]);
 }
 
+/// A shovel leaves the offsets of a stream on its messages, and a stream's messages are not requeued.
+#[tokio::test(start_paused = true)]
+async fn an_isolation_requeues_a_message_with_an_offset() {
+    let backlog = Backlog::new(Version::V4_3, quorum("work")).await;
+    let operator = backlog.channel().await;
+    let shovel = async |body| {
+        let shovelled = message(body).header("x-stream-offset", 7);
+        operator.publish("", "work", shovelled).await.unwrap();
+        sleep(ms(10)).await;
+    };
+    backlog.fill(0..1);
+    backlog.fail(1, 6).await;
+    let suspect = operator.get("work").await.unwrap().unwrap();
+    let client = backlog.client(Unstated).await;
+    let mut messages = consume(&client, "work").await;
+    shovel("1").await;
+    next(&mut messages).await.ack();
+
+    suspect.delivery.requeue().unwrap();
+    shovel("2").await;
+    let suspect = next(&mut messages).await;
+    assert_eq!(number(suspect.body()), 0);
+    sleep(ms(10)).await;
+    assert_eq!(backlog.ready("work"), [2]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_stall_heeds_a_single_active_consumer_that_is_declared_late() {
     let declare = QueueDeclare::new("work").durable().single_active_consumer();
