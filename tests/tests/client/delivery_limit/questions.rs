@@ -69,6 +69,36 @@ async fn an_isolation_counts_once_against_a_good_message() {
     assert_eq!(counts, [6, 7]);
 }
 
+/// The isolation commits its requeues, and a commit that is dropped closes its channel.
+#[tokio::test(start_paused = true)]
+async fn a_transactional_subscription_that_ends_during_an_isolation_costs_no_attempt() {
+    for steps in 0..40 {
+        let backlog = Backlog::new(Version::V4_3, quorum("work")).await;
+        backlog.fill(0..3);
+        backlog.fail(3, 6).await;
+        let client = backlog.client(Stated).await;
+        let mut messages = client.consume_tx(Consume::new("work")).await.unwrap();
+        sleep(ms(10)).await;
+        assert!(messages.next().now_or_never().is_none());
+        // Each task that is spawned lets the others take one step.
+        let end = tokio::spawn(async move {
+            for _ in 0..steps {
+                tokio::spawn(async {}).await.unwrap();
+            }
+            drop(messages);
+        });
+        end.await.unwrap();
+        client.close().await.unwrap();
+
+        let operator = backlog.channel().await;
+        for _ in 0..3 {
+            let got = operator.get_no_ack("work").await.unwrap().unwrap();
+            let count = got.delivery.header("x-delivery-count").unwrap().as_u64();
+            assert_eq!(count, Some(6), "after {steps} steps");
+        }
+    }
+}
+
 /// A shovel leaves the offsets of a stream on its messages, and a stream's messages are not requeued.
 #[tokio::test(start_paused = true)]
 async fn an_isolation_requeues_a_message_with_an_offset() {
