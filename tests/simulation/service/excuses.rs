@@ -479,6 +479,10 @@ impl<'a> Excuses<'a> {
             "attempt lost to a fault" if self.is_taken_back(entry, delivery);
             // Before 4.3, each way to give an unread message back counts.
             "attempt lost to a stop before 4.3" if is_stopped && self.plan.counts_requeues();
+            // A crash counts against every prefetched message, and the counts do not tell which
+            // one has caused it. Before 4.3, no way to part the others from a suspect is free.
+            "attempt lost to an isolation before 4.3"
+                if self.plan.counts_requeues() && self.is_parted_from_suspect(entry, delivery);
             // After a cancel the next consumer gets later messages first. Only a close keeps the
             // order.
             "first attempt lost to a single active consumer's stop"
@@ -758,6 +762,26 @@ impl<'a> Excuses<'a> {
         self.queue_of(entry)
             .is_some_and(|queue| queue.consumer_timeout)
             && self.plan.services.iter().flatten().any(is_worker)
+    }
+
+    /// Whether a delivery was requeued after a cancel, while its channel kept a message that had
+    /// failed more often than a low delivery limit allows.
+    fn is_parted_from_suspect(&self, entry: &Entry, delivery: &Transfer) -> bool {
+        const LOW_LIMIT: usize = 5;
+        let requeued_at = *delivery.span.end();
+        let is_kept = |suspect: &Transfer| {
+            suspect.channel == delivery.channel
+                && suspect.tag < delivery.tag
+                && *suspect.span.end() >= requeued_at
+        };
+        let mut others = self.ledger.messages.iter();
+        let cancelled_at = self.ledger.channels[delivery.channel].cancelled_at;
+        delivery.answer == Some(Answer::Requeue)
+            && cancelled_at >= Some(*delivery.span.start())
+            && others.any(|other| {
+                other.queue == entry.queue
+                    && other.deliveries.iter().skip(LOW_LIMIT + 1).any(is_kept)
+            })
     }
 
     fn ends_at_deadline(&self, transfer: &Transfer) -> bool {
