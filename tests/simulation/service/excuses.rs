@@ -13,7 +13,7 @@ use super::ledger::{
     Answer, Channel, Circumstance, Commit, Entry, FLIGHT, Ledger, REACTION, Sequence, Told,
     Transfer,
 };
-use super::plan::{Backlog, CONSUMER_TIMEOUT, Kind, Plan, Queue, READ_MAX, Role};
+use super::plan::{Backlog, CONSUMER_TIMEOUT, Kind, Plan, Queue, READ_MAX, Role, Stay};
 use super::progress::{CONNECT, REPAIR, Wait, Work};
 
 /// Its name, by which a run counts the seeds that have used it.
@@ -654,6 +654,25 @@ impl<'a> Excuses<'a> {
             // The broker tells nobody of a deleted binding before it returns a message.
             "deleted binding is not noticed" if !is_named && !has_lost_consumer;
             "NOT FORCED: late 404 is ignored" if self.is_named_late(queue);
+        }
+    }
+
+    /// For retries that stay in their queue until the next worker binds the deleted queue again.
+    pub(super) fn missing_way_back(&self, queue: usize) -> Option<Excuse> {
+        let deletions = self.ledger.with_cause(Cause::DeletedQueue);
+        let deletion = deletions
+            .filter(|deletion| deletion.target == Target::Queue(queue))
+            .last()?;
+        let deleted_at = *deletion.span.start();
+        let was_reading = self.ledger.channels.iter().any(|channel| {
+            self.ledger.connections[channel.connection] == 0
+                && channel.reads.contains(&queue)
+                && (channel.asked_at..=channel.ended_at).contains(&deleted_at)
+        });
+        let stays = self.plan.services[0].contains(&Role::Worker(queue, Stay::Lasting));
+        first! {
+            // The broker tells only consumers of a deletion, and keeps a dead letter without a route.
+            "retry waits for the next worker" if !(stays && was_reading);
         }
     }
 

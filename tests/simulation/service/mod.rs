@@ -35,11 +35,12 @@ use std::time::Duration;
 use amqp_broker::codec::{queue, table};
 use amqp_broker::{Broker, Version};
 use amqp_client::codec::MethodId;
-use amqp_client::{ConnectOptions, Connection};
+use amqp_client::{Binding, ConnectOptions, Connection};
 use amqp_codec::server::Config;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use self::excuses::Excuses;
 pub(crate) use self::faults::SECRETS;
 use self::faults::Secret;
 use self::ledger::{Ledger, QueueHistory};
@@ -177,13 +178,17 @@ async fn set_up(journal: Arc<Journal>) -> Arc<Stage> {
     })
 }
 
+async fn connect_operator(broker: &Broker) -> Connection {
+    let (near, far) = tokio::io::duplex(1 << 12);
+    broker.serve(far);
+    Connection::open_over(near, ConnectOptions::new())
+        .await
+        .unwrap()
+}
+
 async fn declare_foreign_queues(broker: &Broker, plan: &Plan) {
     for queue in plan.queues.iter().filter(|it| it.is_foreign) {
-        let (near, far) = tokio::io::duplex(1 << 12);
-        broker.serve(far);
-        let operator = Connection::open_over(near, ConnectOptions::new())
-            .await
-            .unwrap();
+        let operator = connect_operator(broker).await;
         let channel = operator.open_channel().await.unwrap();
         channel.queue_declare(queue.declaration()).await.unwrap();
         operator.close().await.unwrap();
@@ -242,16 +247,41 @@ async fn run(journal: Arc<Journal>, secret: Option<Secret>) {
     take_messages(&stage, &names);
     first.close().await;
     drop(first);
-    // Retries come back after their delay, as soon as their queue has room.
-    loop {
-        sleep(Duration::from_secs(2)).await;
-        if take_messages(&stage, &names) == 0 {
-            break;
+    take_retries(&stage, &names).await;
+    for (number, name) in names.iter().enumerate() {
+        let excuse = Excuses::new(&stage.plan, &stage.ledger()).missing_way_back(number);
+        if excuse.is_some()
+            && bind_way_back(&stage.broker, name).await
+            && take_retries(&stage, &names).await > 0
+        {
+            stage.accepts(excuse);
         }
     }
     relaying::judge(&stage);
     order::judge(&stage);
     fates::judge(&stage);
+}
+
+/// Retries come back after their delay, as soon as their queue has room. Returns their number.
+async fn take_retries(stage: &Stage, queues: &[String]) -> usize {
+    let mut count = 0;
+    loop {
+        sleep(Duration::from_secs(2)).await;
+        match take_messages(stage, queues) {
+            0 => return count,
+            taken => count += taken,
+        }
+    }
+}
+
+/// Does what the next worker of a queue would do. Returns `false` if the queue has had no worker.
+async fn bind_way_back(broker: &Broker, queue: &str) -> bool {
+    let operator = connect_operator(broker).await;
+    let channel = operator.open_channel().await.unwrap();
+    let binding = Binding::queue(queue).to(format!("{queue}.retry.100"));
+    let is_bound = channel.bind(binding).await.is_ok();
+    operator.close().await.unwrap();
+    is_bound
 }
 
 /// Moves the messages that the broker still has into the ledger. Returns their number.
