@@ -16,6 +16,9 @@ use super::ledger::{
 use super::plan::{Backlog, CONSUMER_TIMEOUT, Kind, Plan, Queue, READ_MAX, Role, Stay};
 use super::progress::{CONNECT, REPAIR, Wait, Work};
 
+/// How long an ending consumer waits for the program, in milliseconds.
+const TIME_TO_SETTLE: u64 = 1000;
+
 /// Its name, by which a run counts the seeds that have used it.
 pub(super) type Excuse = &'static str;
 
@@ -815,7 +818,9 @@ impl<'a> Excuses<'a> {
             *transfer.span.end(),
         );
 
-        let mut causes = self.ledger.touching_service(service, None, end..=end);
+        // The client first waits for the deliveries that the program holds.
+        let span = end.saturating_sub(TIME_TO_SETTLE)..=end;
+        let mut causes = self.ledger.touching_service(service, None, span);
         transfer.answer.is_none()
             && causes.any(Cause::ends_connections)
             && self.ledger.channels[transfer.channel].ends_with_connection
