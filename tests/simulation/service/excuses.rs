@@ -534,7 +534,7 @@ impl<'a> Excuses<'a> {
                 if commit.told == Told::Unknown && self.plan.version == Version::RobustMq;
             // The results are confirmed one by one, before the acks are committed.
             "part of an unknown commit with confirms"
-                if commit.told == Told::Unknown && self.plan.confirms_results
+                if commit.told == Told::Unknown && self.plan.confirms_results()
                     && self.has_met_fault(commit);
         }
     }
@@ -554,7 +554,7 @@ impl<'a> Excuses<'a> {
         first! {
             // The broker rejects one result, and stores the next before that one is sent again.
             "result overtaken during its retry"
-                if self.plan.confirms_results && self.ledger.had_bad_confirms(span);
+                if self.plan.confirms_results() && self.ledger.had_bad_confirms(span);
         }
     }
 

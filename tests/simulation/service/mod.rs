@@ -44,7 +44,7 @@ use self::excuses::Excuses;
 pub(crate) use self::faults::SECRETS;
 use self::faults::Secret;
 use self::ledger::{Ledger, QueueHistory};
-use self::plan::{DEAD, MESSAGE_MAX, Plan, RESULTS};
+use self::plan::{DEAD, MESSAGE_MAX, Plan, RESULTS, Results};
 use self::stage::{Flag, Stage, Trap, id_of};
 use crate::journal::{Journal, Report};
 use crate::random::Random;
@@ -156,7 +156,11 @@ async fn set_up(journal: Arc<Journal>) -> Arc<Stage> {
         arguments: table! { "x-queue-type" => "quorum" },
         ..Default::default()
     };
-    broker.queue(RESULTS).declare_with(quorum.clone()).unwrap();
+    let mut results = quorum.clone();
+    if plan.results == Results::StatedClassic {
+        results.arguments = table! { "x-queue-type" => "classic" };
+    }
+    broker.queue(RESULTS).declare_with(results).unwrap();
     broker.queue(DEAD).declare_with(quorum).unwrap();
     declare_foreign_queues(&broker, &plan).await;
     let ledger = Ledger {

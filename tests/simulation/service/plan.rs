@@ -46,8 +46,7 @@ pub(super) struct Plan {
     pub(super) impatience: u32,
     /// Whether each publish that gets a confirm or a commit is mandatory.
     pub(super) is_strict: bool,
-    /// Whether the topologies show that the results go to a quorum queue, so that they get confirms.
-    pub(super) confirms_results: bool,
+    pub(super) results: Results,
     pub(super) queues: Vec<Queue>,
     /// The first one outlives the faults. The others come and go.
     pub(super) services: Vec<Vec<Role>>,
@@ -87,6 +86,15 @@ pub(super) enum Kind {
     Stream,
     /// Exclusive to the first service.
     ServerNamed,
+}
+
+/// The queue for the results of the relays.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Results {
+    StatedQuorum,
+    /// A quorum queue that is in no topology.
+    Unstated,
+    StatedClassic,
 }
 
 /// The exchanges that lead to a queue.
@@ -214,7 +222,7 @@ impl Plan {
             faults: random.pick(&[0, 0, 1, 1, 2, 3, 5]),
             impatience: random.pick(&[0, 50, 250]),
             is_strict: random.chance(500),
-            confirms_results: false,
+            results: Results::Unstated,
             queues,
             services,
         };
@@ -252,7 +260,11 @@ impl Plan {
                 let stay = random.pick(&[Stay::Lasting, Stay::Passing]);
                 roles.push(Role::Relay(number, stay));
             }
-            self.confirms_results = random.chance(500);
+            self.results = match (random.chance(500), random.chance(700)) {
+                (true, _) => Results::StatedQuorum,
+                (false, true) => Results::StatedClassic,
+                (false, false) => Results::Unstated,
+            };
         }
     }
 
@@ -328,6 +340,11 @@ impl Plan {
         self.hides_its_name || self.version == Version::RobustMq
     }
 
+    /// Whether the results of the relays get confirms, in place of a transaction with their acks.
+    pub(super) fn confirms_results(&self) -> bool {
+        self.results != Results::StatedClassic
+    }
+
     pub(super) fn has_transactions(&self) -> bool {
         self.services.iter().flatten().any(|role| match *role {
             Role::Transaction(_) | Role::Relay(..) => true,
@@ -390,9 +407,8 @@ impl Plan {
             true => Topology::new().exchange(known),
             false => Topology::new(),
         };
-        if self.confirms_results {
-            let results = QueueDeclare::new(RESULTS).durable();
-            start = start.queue(results.queue_type(QueueType::Quorum));
+        if self.results != Results::Unstated {
+            start = start.queue(self.results.declaration());
         }
         queues.fold(start, |topology, queue| queue.add_to(topology))
     }
@@ -441,6 +457,15 @@ fn roles(service: usize, queues: &[Queue], random: &mut Random) -> Vec<Role> {
         roles.extend(random.chance(chance).then_some(role));
     }
     roles
+}
+
+impl Results {
+    fn declaration(self) -> QueueDeclare {
+        QueueDeclare::new(RESULTS).durable().queue_type(match self {
+            Results::StatedQuorum | Results::Unstated => QueueType::Quorum,
+            Results::StatedClassic => QueueType::Classic,
+        })
+    }
 }
 
 impl Queue {

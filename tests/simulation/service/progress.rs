@@ -81,7 +81,7 @@ impl Work {
             Work::Commit => QUESTION + OPEN + 1 + with_confirms,
             // A rollback and the commit of requeues may come first.
             Work::CommitWithAcks => {
-                2 + QUESTION + 1 + u64::from(plan.confirms_results) * with_confirms
+                2 + QUESTION + 1 + u64::from(plan.confirms_results()) * with_confirms
             }
             // A dropped consumer of the queue ends first.
             Work::Consume => END + QUESTION + OPEN + 1,

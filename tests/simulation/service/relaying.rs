@@ -214,7 +214,7 @@ pub(super) fn judge(stage: &Stage) {
                 "commit {number} of {acked:?} is {told:?}, but has the results {found:?}"
             ));
         }
-        if plan.confirms_results && !found.is_empty() {
+        if plan.confirms_results() && !found.is_empty() {
             stage.saw("results confirmed");
         }
         if !acked.is_empty() {
@@ -237,7 +237,7 @@ pub(super) fn judge(stage: &Stage) {
     for (id, reader) in handled {
         let entry = &mut ledger.messages[id];
         // A confirmed result does not show that its ack has followed.
-        if !plan.confirms_results || entry.handled.is_empty() && entry.found_in.is_empty() {
+        if !plan.confirms_results() || entry.handled.is_empty() && entry.found_in.is_empty() {
             entry.handled.push(reader);
         }
     }
