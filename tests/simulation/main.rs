@@ -27,7 +27,6 @@ mod broker;
 mod checks;
 mod explain;
 mod journal;
-mod known;
 mod log;
 mod network;
 mod plan;
@@ -117,6 +116,12 @@ fn run_seed(simulation: Simulation, seed: u64, case: &str) {
 #[test]
 fn the_close_of_the_spare_connection_takes_no_message_to_its_delivery_limit() {
     run_seed(SERVICES, 905_411, "trap");
+}
+
+/// In this seed `FireAndForget` goes on after a binding was not restored.
+#[test]
+fn fire_and_forget_reports_what_a_queue_misses() {
+    run_seed(SERVICES, 900_050, "loss reported before a binding");
 }
 
 /// In this seed an outage outlasts the `x-expires` of a queue that has a subscription.

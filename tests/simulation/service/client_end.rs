@@ -45,6 +45,7 @@ pub(super) async fn open(
         number,
         consumers: BTreeMap::new(),
         arriving: None,
+        before_binding: BTreeMap::new(),
     });
     Connection::open_over(tap, options.connection_name(number.to_string())).await
 }
@@ -57,6 +58,8 @@ struct ClientEnd {
     consumers: BTreeMap<(u16, ShortStr<'static>), Consumer>,
     /// The delivery whose body comes next.
     arriving: Option<(u64, Consumer)>,
+    /// The channels whose next body goes to an exchange that lacks its binding, with that exchange.
+    before_binding: BTreeMap<u16, String>,
 }
 
 #[derive(Clone, Copy)]
@@ -79,11 +82,16 @@ impl Watcher for ClientEnd {
 
     fn writes(&mut self, frame: &OwnedFrame) {
         self.pass(false, frame);
+        if frame.kind == BODY
+            && let Some(exchange) = self.before_binding.remove(&frame.channel)
+        {
+            self.publishes_before_binding(&exchange, Body::of(&frame.payload));
+        }
     }
 }
 
 impl ClientEnd {
-    fn pass(&self, is_from_broker: bool, frame: &OwnedFrame) {
+    fn pass(&mut self, is_from_broker: bool, frame: &OwnedFrame) {
         if let Some(id) = frame.as_raw().method_id() {
             self.see(is_from_broker, id, frame);
             self.follow_bindings(id, frame);
@@ -196,7 +204,7 @@ impl ClientEnd {
 
     /// An exchange without its binding drops a message that is not mandatory, and the broker
     /// reports success.
-    fn follow_bindings(&self, id: MethodId, frame: &OwnedFrame) {
+    fn follow_bindings(&mut self, id: MethodId, frame: &OwnedFrame) {
         let wires = &mut *self.stage.wires();
         let (service, unbound) = (wires.all[self.number].service, &mut wires.unbound);
         if unbound.is_empty() && id != MethodId::EXCHANGE_DECLARE {
@@ -215,12 +223,24 @@ impl ClientEnd {
             Some(Method::BasicPublish(it))
                 if !it.mandatory && unbound.contains_key(&(service, it.exchange.to_string())) =>
             {
-                let exchange = it.exchange;
-                self.stage.fault(format_args!(
-                    "service {service} publishes to {exchange} before its binding"
-                ));
+                self.before_binding
+                    .insert(frame.channel, it.exchange.to_string());
             }
             _ => {}
+        }
+    }
+
+    /// Only `FireAndForget` may do that, and the client then has to report the loss.
+    fn publishes_before_binding(&self, exchange: &str, body: Body) {
+        let stage = &self.stage;
+        let service = stage.wires().all[self.number].service;
+        match body {
+            Body::Message(id) if stage.ledger().messages[id].is_fire_and_forget => {
+                stage.ledger().messages[id].sent_before_binding = Some((service, stage.now()));
+            }
+            _ => stage.fault(format_args!(
+                "service {service} publishes to {exchange} before its binding"
+            )),
         }
     }
 

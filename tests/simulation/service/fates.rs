@@ -1,9 +1,12 @@
 //! Holds the fate of each message against what its publisher and its readers were told.
 
 use super::excuses::Excuses;
-use super::ledger::{Answer, Entry, Ledger, Told, Transfer};
+use super::ledger::{Answer, Entry, FLIGHT, Ledger, Told, Transfer};
 use super::plan::{Kind, Queue};
 use super::stage::Stage;
+
+/// For how many milliseconds one report covers what a queue misses of `FireAndForget`.
+const REPORT_INTERVAL: u64 = 60_000;
 
 pub(super) fn judge(stage: &Stage) {
     let ledger = &*stage.ledger();
@@ -18,6 +21,7 @@ pub(super) fn judge(stage: &Stage) {
         };
         fate.check_copies();
         fate.check_loss();
+        fate.check_report();
         fate.check_failed_deliveries();
     }
 }
@@ -51,6 +55,20 @@ impl Fate<'_> {
             && !self.stage.accepts(self.excuses.loss(self.entry))
         {
             self.complain("is lost");
+        }
+    }
+
+    fn check_report(&self) {
+        let (Some((service, sent_at)), Some(queue)) =
+            (self.entry.sent_before_binding, self.entry.queue)
+        else {
+            return;
+        };
+        let span = sent_at.saturating_sub(REPORT_INTERVAL)..=sent_at + FLIGHT;
+        let mut reports = self.ledger.queues[queue].reported_losses.iter();
+        match reports.any(|(by, at)| *by == service && span.contains(at)) {
+            true => self.stage.saw("loss reported before a binding"),
+            false => self.complain("was sent before its binding, and no loss is reported"),
         }
     }
 

@@ -69,6 +69,9 @@ pub(super) struct Entry {
     pub(super) size: usize,
     pub(super) is_mandatory: bool,
     pub(super) is_transient: bool,
+    pub(super) is_fire_and_forget: bool,
+    /// Which service has sent it to an exchange that lacked its binding, and when.
+    pub(super) sent_before_binding: Option<(usize, u64)>,
     pub(super) began: u64,
     pub(super) told: Told,
     /// How often a client has written it to a socket.

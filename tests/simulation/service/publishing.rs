@@ -186,6 +186,7 @@ async fn sink(user: &mut User, publisher: &Publisher, messages: Vec<(usize, Publ
 async fn forget(user: &mut User, messages: Vec<(usize, Publication)>) {
     let publisher = user.client.fire_and_forget();
     for (id, it) in messages {
+        user.stage.ledger().messages[id].is_fire_and_forget = true;
         let publish = publisher.publish(it.exchange, it.routing_key, it.message);
         let sent = user.risk("fire and forget", Work::Send, 7, publish).await;
         let sent = sent.map(|sent| sent.map_err(|failure| failure.reason));
