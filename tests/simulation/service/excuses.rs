@@ -551,10 +551,13 @@ impl<'a> Excuses<'a> {
     /// For a commit whose results are stored in another order.
     pub(super) fn reordered_results(&self, commit: &Commit) -> Option<Excuse> {
         let span: &Span = commit.at_broker.as_ref()?;
+        // A transaction sends a result again only after a return, which needs a strict plan.
+        let is_sent_again = self.plan.confirms_results() || self.plan.is_strict;
         first! {
-            // The broker rejects one result, and stores the next before that one is sent again.
+            // The broker rejects or returns one result, and stores the next before that one is sent
+            // again.
             "result overtaken during its retry"
-                if self.plan.confirms_results() && self.ledger.had_bad_confirms(span);
+                if is_sent_again && self.ledger.had_bad_confirms(span);
         }
     }
 

@@ -345,6 +345,13 @@ impl Plan {
         self.results != Results::StatedClassic
     }
 
+    /// For how many queues a transaction may wait until the broker has told their types. A client
+    /// asks about one at a time.
+    pub(super) fn type_questions(&self) -> u64 {
+        let is_asked = |queue: &&Queue| !queue.names_its_type && !queue.is_foreign;
+        self.queues.iter().filter(is_asked).count() as u64
+    }
+
     pub(super) fn has_transactions(&self) -> bool {
         self.services.iter().flatten().any(|role| match *role {
             Role::Transaction(_) | Role::Relay(..) => true,

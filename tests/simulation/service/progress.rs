@@ -18,6 +18,8 @@ pub(super) enum Work {
     Publish(u64),
     /// A publish without a confirm.
     Send,
+    /// A publish in a transaction.
+    Add,
     Commit,
     CommitWithAcks,
     Consume,
@@ -78,6 +80,7 @@ impl Work {
             Work::Change(calls) => (1 + calls * 2) * 2,
             Work::Publish(rounds) => OPEN + rounds * confirm,
             Work::Send => OPEN,
+            Work::Add => plan.type_questions() * QUESTION + OPEN,
             Work::Commit => QUESTION + OPEN + 1 + with_confirms,
             // A rollback and the commit of requeues may come first.
             Work::CommitWithAcks => {
@@ -99,6 +102,7 @@ impl Work {
         let race: u64 = plan.races.map_or(0, |races| races.delay.as_millis() as u64);
         let held_frames: u64 = match self {
             Work::Consume | Work::Delivery => 3,
+            Work::Add => plan.type_questions(),
             Work::CommitWithAcks | Work::Stop | Work::Get | Work::Change(_) => 1,
             _ => 0,
         };

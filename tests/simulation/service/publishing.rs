@@ -220,7 +220,7 @@ pub(super) async fn transactions(mut user: User, queue: usize, steps: u64) {
             }
             let publish = transaction.publish(it.exchange, it.routing_key, it.message);
             let sent = user
-                .risk("publish in a transaction", Work::Send, 7, publish)
+                .risk("publish in a transaction", Work::Add, 7, publish)
                 .await;
             user.service.tally().other_failures += u64::from(matches!(sent, Some(Err(_))));
             match sent {
