@@ -453,7 +453,7 @@ impl<'a> Excuses<'a> {
                 if has_successor && self.queue_of(entry).is_some_and(may_be_no_stream);
             // The client closes its other connections when it loses the main one.
             "NOT FORCED: copy of a delivery on another connection"
-                if self.ends_with_another_connection(delivery);
+                if delivery.answer.is_none() && self.ends_with_another_connection(delivery);
             // A close does not wait until a replay has acked what it has published.
             "NOT FORCED: copy from a replay during a close"
                 if is_parked && delivery.answer != Some(Answer::Ack)
@@ -821,12 +821,19 @@ impl<'a> Excuses<'a> {
             *transfer.span.end(),
         );
 
+        let channel = &self.ledger.channels[transfer.channel];
         // The client first waits for the deliveries that the program holds.
         let span = end.saturating_sub(TIME_TO_SETTLE)..=end;
         let mut causes = self.ledger.touching_service(service, None, span);
-        transfer.answer.is_none()
-            && causes.any(Cause::ends_connections)
-            && self.ledger.channels[transfer.channel].ends_with_connection
+        causes.any(Cause::ends_connections)
+            && match transfer.answer {
+                None => channel.ends_with_connection,
+                // The unread deliveries go back just before the close.
+                Some(Answer::Requeue) => {
+                    channel.ends_with_connection && channel.ended_at <= end + REACTION
+                }
+                Some(_) => false,
+            }
     }
 
     /// Whether a publish has waited in vain on a connection that the client closed with another
