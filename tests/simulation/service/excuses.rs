@@ -190,7 +190,8 @@ impl<'a> Excuses<'a> {
             // the prefetch fills up. Each settlement meanwhile starts that wait again.
             "NOT FORCED: pause before a higher prefetch near the delivery limit"
                 if wait.work == Work::Delivery && self.plan.counts_requeues()
-                    && self.is_near_delivery_limit(wait) => 500 * (1 + self.settled_during(wait));
+                    && (self.is_near_delivery_limit(wait) || self.has_raised_low_start(wait))
+                    => 500 * (1 + self.settled_during(wait));
             // Messages that have failed may crash the process. The client waits until their
             // requeues have arrived, and lets a worker survive each for two seconds.
             "NOT FORCED: pause while suspects are separated"
@@ -291,6 +292,17 @@ impl<'a> Excuses<'a> {
     /// present channel or before the wait. A lowered prefetch outlasts its channel.
     fn is_near_delivery_limit(&self, wait: &Wait) -> bool {
         self.has_had_failures(wait, usize::MAX)
+    }
+
+    /// A subscription starts with a prefetch of 1 if the topology states a low delivery limit. A
+    /// redelivery raises that in steps.
+    fn has_raised_low_start(&self, wait: &Wait) -> bool {
+        let starts_low = |queue: &Queue| {
+            !queue.is_foreign && !queue.single_active && matches!(queue.delivery_limit, Some(3..20))
+        };
+        wait.queue
+            .is_some_and(|queue| starts_low(&self.plan.queues[queue]))
+            && self.has_had_failures(wait, 1)
     }
 
     fn has_had_suspect(&self, wait: &Wait) -> bool {
