@@ -68,7 +68,8 @@ impl Plan {
             } else {
                 &item
             };
-            if has_failed
+            // Behind a slow item, the first attempt can come after the client is ready.
+            if (has_failed || self.is_untried(&item))
                 && let Key::Queue(name) | Key::Exchange(name) = end
                 && let Some(repair) = self.repairs.get_mut(reporter)
                 && repair.loss_reported_at.is_none_or(is_due)
