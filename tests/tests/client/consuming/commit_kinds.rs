@@ -1,5 +1,6 @@
 //! Which commits get confirms. These are the rows of the table in the guide's `guarantees.md`.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -174,6 +175,19 @@ async fn a_queue_that_was_replaced_is_asked_again() {
         sleep(Duration::from_secs(60)).await;
         assert_eq!(kind_of_transaction(&broker, &client, 2).await, Confirms);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_publish_that_is_not_polled_does_not_hold_up_the_question_of_another() {
+    let broker = broker_with(Classic).await;
+    let client = client_of(&broker, ConnectOptions::new(), bound(queue("out"))).await;
+    let (mut first, mut second) = (client.transaction(), client.transaction());
+    let mut neglected = pin!(first.publish("x", "", message("")));
+    assert!(futures_util::poll!(&mut neglected).is_pending());
+
+    let began = Instant::now();
+    second.publish("x", "", message("")).await.unwrap();
+    assert_eq!(began.elapsed(), Duration::ZERO);
 }
 
 /// Each attempt would leave a copy in the other queues of the result.

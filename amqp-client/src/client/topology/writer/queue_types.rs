@@ -3,6 +3,8 @@
 //! No method tells it. But RabbitMQ refuses the consumer argument `x-stream-offset` on a queue that
 //! is no stream, and names the type in that channel error.
 
+use std::sync::Arc;
+
 use amqp_codec::{MethodId, ShortStr};
 use tokio::time::timeout;
 
@@ -48,13 +50,19 @@ impl Writer {
 
     /// Returns the route of a message. First asks, once for each connection, about each of its queues that the topology
     /// has without a type. Is cancel safe.
-    pub(in crate::client) async fn commit_route(&self, publication: &Publication) -> CommitRoute {
+    pub(in crate::client) async fn commit_route(
+        self: &Arc<Self>,
+        publication: &Publication,
+    ) -> CommitRoute {
         let lookup = self.look_up(publication);
         if lookup.unasked.is_none() {
             return lookup.route;
         }
         let within = self.connections.options.call_deadline();
-        _ = timeout(within, Box::pin(self.ask_about_route(publication))).await;
+        // Other commits wait for their turn to ask, and the caller may not be polled meanwhile.
+        let (writer, message) = (self.clone(), publication.clone());
+        let ask = async move { timeout(within, writer.ask_about_route(&message)).await };
+        _ = self.connections.runtime.spawn(ask).await;
         self.known_commit_route(publication)
     }
 
