@@ -77,6 +77,7 @@ async fn a_transaction_takes_effect_at_its_commit() {
 #[tokio::test]
 async fn a_transaction_whose_channel_dies_fails_its_commit_and_the_next_one_is_new() {
     let (broker, client) = stage().await;
+    state_classic(&client, "work").await;
     let mut transaction = client.transaction();
     transaction
         .publish("", "work", message("lost"))
@@ -104,6 +105,7 @@ async fn a_transaction_whose_channel_dies_fails_its_commit_and_the_next_one_is_n
 #[tokio::test]
 async fn a_commit_whose_answer_is_lost_is_unknown() {
     let (broker, client) = stage().await;
+    state_classic(&client, "work").await;
     let mut transaction = client.transaction();
     transaction
         .publish("", "work", message("tea"))

@@ -7,7 +7,7 @@ use amqp_codec::ShortStr;
 
 use super::destinations::Destinations;
 use super::key::Key;
-use super::record::{Node, Record};
+use super::record::{Node, Record, TypeAnswer};
 use super::routing::{Envelope, Match};
 use crate::declare::QueueType;
 
@@ -34,15 +34,6 @@ pub(super) struct Lookup {
 }
 
 impl CommitRoute {
-    /// `None` stands for a question that the broker has refused.
-    pub(super) fn of_answer(answer: Option<QueueType>) -> Self {
-        match answer {
-            Some(QueueType::Quorum) => CommitRoute::AnsweredQuorum,
-            Some(_) => CommitRoute::NoQuorum,
-            None => CommitRoute::Unknown,
-        }
-    }
-
     /// Returns `None` if only the broker can tell, and it has not been asked.
     fn of_queue(queue: &Node) -> Option<Self> {
         let item = &queue.item;
@@ -52,7 +43,11 @@ impl CommitRoute {
             Some(QueueType::Quorum) => Some(CommitRoute::StatedQuorum),
             Some(_) => Some(CommitRoute::NoQuorum),
             None if is_never_quorum => Some(CommitRoute::NoQuorum),
-            None => queue.answered_route,
+            None => Some(match queue.type_answer? {
+                TypeAnswer::Named(QueueType::Quorum) => CommitRoute::AnsweredQuorum,
+                TypeAnswer::Named(_) => CommitRoute::NoQuorum,
+                TypeAnswer::Withheld => CommitRoute::Unknown,
+            }),
         }
     }
 }
@@ -62,8 +57,14 @@ impl Lookup {
         let mut route = None;
         let mut unasked = None;
         for (queue, found) in Destinations::of(message, record).queues() {
-            let known =
-                (record.get(queue)).map_or(Some(CommitRoute::Unknown), CommitRoute::of_queue);
+            let known = match (record.get(queue), queue) {
+                (Some(node), _) => CommitRoute::of_queue(node),
+                // Only the broker gives such names: to a classic queue, or for direct replies.
+                (None, Key::Queue(name)) if name.as_bytes().starts_with(b"amq.") => {
+                    Some(CommitRoute::NoQuorum)
+                }
+                (None, _) => Some(CommitRoute::Unknown),
+            };
             // An alternate exchange, for example, does not show where the message usually goes.
             if found == Match::Unlikely && known != Some(CommitRoute::StatedQuorum) {
                 continue;

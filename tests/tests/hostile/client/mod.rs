@@ -252,7 +252,9 @@ impl Service {
                 self.call("declare", 3, client.declare(topology)).await
             }),
             self.repeat(async || {
-                self.call("publish in a transaction", 3, transaction.publish("x", "k", message())).await;
+                for _ in 0..2 {
+                    self.call("publish in a transaction", 3, transaction.publish("x", "k", message())).await;
+                }
                 self.call("commit", 1, transaction.commit()).await
             }),
             self.repeat(async || subscribe(Consume::new("own").tag("c")).await),

@@ -14,6 +14,7 @@ use crate::client::session::connections::Route;
 use crate::client::session::pool::Pool;
 use crate::client::topology::commit_route::{CommitRoute, Lookup};
 use crate::client::topology::key::Key;
+use crate::client::topology::record::TypeAnswer;
 use crate::declare::{QueueType, StreamOffset};
 use crate::error::reason::{OtherQueue, Reason};
 use crate::error::{Error, ErrorKind};
@@ -79,21 +80,21 @@ impl Writer {
     async fn ask_about_route(&self, publication: &Publication) {
         let _turn = self.asking.lock().await;
         while let Some(queue) = self.look_up(publication).unasked
-            && let Some(route) = self.ask_about_queue(&queue).await
+            && let Some(answer) = self.ask_about_queue(&queue).await
         {
-            self.update(|plan, _| plan.record.note_answer(&Key::Queue(queue), route));
+            self.update(|plan, _| plan.record.note_answer(&Key::Queue(queue), answer));
         }
     }
 
     /// Returns `None` if there is no answer. The question waits for no connection and no channel.
-    async fn ask_about_queue(&self, local: &ShortStr<'static>) -> Option<CommitRoute> {
+    async fn ask_about_queue(&self, local: &ShortStr<'static>) -> Option<TypeAnswer> {
         let session = self.connections.open_session()?;
         let reading = (MethodId::BASIC_CONSUME, local.clone());
         let pool = self.connections.pool_of(&session, Route::Reading(&reading));
         let pool = pool.await.filter(|pool| pool.has_free_channel())?;
         match self.ask_queue_type(&pool, local).await {
-            Ok(answer) => Some(CommitRoute::of_answer(answer)),
-            Err(error) if error.kind() == ErrorKind::ChannelClosed => Some(CommitRoute::Unknown),
+            Ok(named) => Some(named.map_or(TypeAnswer::Withheld, TypeAnswer::Named)),
+            Err(error) if error.kind() == ErrorKind::ChannelClosed => Some(TypeAnswer::Withheld),
             Err(_) => None,
         }
     }
