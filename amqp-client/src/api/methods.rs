@@ -478,6 +478,14 @@ impl<M> Channel<M> {
         });
     }
 
+    /// Lets the connection requeue messages that look like those of a stream.
+    pub(crate) fn note_no_stream(&self) {
+        let _ = self.core.with(|view| {
+            view.note_no_stream();
+            Ok(())
+        });
+    }
+
     pub(crate) fn requeue_too_large(&self) {
         // If the channel has ended, the messages are back already.
         let _ = self.core.with(|view| {

@@ -308,9 +308,11 @@ impl<P: PublishData> ChannelView<'_, P> {
     /// Records the type of a queue that no reply on this connection has shown.
     pub(crate) fn note_queue_type(&mut self, queue: &ShortStr<'_>, known: KnownType) {
         self.shared.queue_types.set(queue, known);
-        if known == KnownType::Quorum {
-            self.channel.note_quorum_queue(queue);
-        }
+    }
+
+    /// Records that the channel's consumers read no stream, whatever the headers of their messages.
+    pub(crate) fn note_no_stream(&mut self) {
+        self.channel.note_no_stream();
     }
 
     /// The number of deliveries that have arrived and are not settled.

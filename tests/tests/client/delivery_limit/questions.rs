@@ -102,27 +102,32 @@ async fn a_transactional_subscription_that_ends_during_an_isolation_costs_no_att
 /// A shovel leaves the offsets of a stream on its messages, and a stream's messages are not requeued.
 #[tokio::test(start_paused = true)]
 async fn an_isolation_requeues_a_message_with_an_offset() {
-    let backlog = Backlog::new(Version::V4_3, quorum("work")).await;
-    let operator = backlog.channel().await;
-    let shovel = async |body| {
-        let shovelled = message(body).header("x-stream-offset", 7);
-        operator.publish("", "work", shovelled).await.unwrap();
-        sleep(ms(10)).await;
-    };
-    backlog.fill(0..1);
-    backlog.fail(1, 6).await;
-    let suspect = operator.get("work").await.unwrap().unwrap();
-    let client = backlog.client(Unstated).await;
-    let mut messages = consume(&client, "work").await;
-    shovel("1").await;
-    next(&mut messages).await.ack();
+    // The broker's answer about the long name is cut off before the type.
+    for name in ["work".to_owned(), "w".repeat(230)] {
+        let backlog = Backlog::new(Version::V4_3, quorum(&name)).await;
+        let operator = backlog.channel().await;
+        let shovel = async |body| {
+            let shovelled = message(body).header("x-stream-offset", 7);
+            operator.publish("", &*name, shovelled).await.unwrap();
+            sleep(ms(10)).await;
+        };
+        assert!(backlog.broker.queue(&name).put("0"));
+        backlog.fail_in(&name, 1, 6).await;
+        let suspect = operator.get(&*name).await.unwrap().unwrap();
+        let client = backlog.client(Unstated).await;
+        let mut messages = client.consume(Consume::new(&name)).await.unwrap();
+        shovel("1").await;
+        next(&mut messages).await.ack();
 
-    suspect.delivery.requeue().unwrap();
-    shovel("2").await;
-    let suspect = next(&mut messages).await;
-    assert_eq!(number(suspect.body()), 0);
-    sleep(ms(10)).await;
-    assert_eq!(backlog.ready("work"), [2]);
+        suspect.delivery.requeue().unwrap();
+        shovel("2").await;
+        shovel("3").await;
+        let suspect = next(&mut messages).await;
+        assert_eq!(number(suspect.body()), 0);
+        sleep(ms(10)).await;
+        // A consumer that keeps the queue alive can take one of them.
+        assert!(backlog.ready(&name).contains(&3), "{name}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

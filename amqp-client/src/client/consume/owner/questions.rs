@@ -10,7 +10,6 @@ use crate::client::consume::stream::{self, position::Track};
 use crate::client::topology::facts::Fact;
 use crate::declare::QueueDeclare;
 use crate::error::Error;
-use crate::proto::KnownType;
 
 impl Owner {
     /// Asks for the type of the queue, unless that would add nothing to the facts.
@@ -35,12 +34,6 @@ impl Owner {
         }
         self.ask_type().await;
         let mut limit = source.limit(self.stated());
-        // Otherwise an isolation would not requeue the messages that look like those of a stream.
-        if limit.facts.counts_deliveries == Fact::Yes
-            && let Ok(name) = self.shared.topology.name(self.feed.queue())
-        {
-            source.channel.note_queue_type(&name, KnownType::Quorum);
-        }
         if limit.facts.counts_deliveries != Fact::Yes || limit.facts.single_active != Fact::Unknown
         {
             return limit.facts.counts_deliveries == Fact::No;

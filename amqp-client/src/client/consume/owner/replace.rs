@@ -94,9 +94,13 @@ impl Owner {
         old: &Source,
         consumer: &Consumer,
     ) -> Option<Step> {
-        if reason == Reason::Suspect && self.clears_suspect(old).await {
-            self.feed.change(Life::clear_suspect);
-            return None;
+        if reason == Reason::Suspect {
+            if self.clears_suspect(old).await {
+                self.feed.change(Life::clear_suspect);
+                return None;
+            }
+            // A suspect is a redelivery, and a stream never redelivers.
+            old.channel.note_no_stream();
         }
         // A worker has cancelled the consumer for these reasons, so there is no way back.
         let plan = match reason {
