@@ -9,6 +9,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::client::backoff::Backoff;
+use crate::client::publish::held::Held;
+use crate::client::topology::writer::Writer;
+use crate::proto::Delivery;
 
 /// A delivery that has not failed for this time is forgotten.
 const MEMORY: Duration = Duration::from_secs(120);
@@ -24,19 +27,30 @@ struct Pause {
 
 impl Pauses {
     /// Notes that these deliveries have failed together. Returns one pause for all, which keeps
-    /// their order.
-    pub(super) fn next(&mut self, tags: impl Iterator<Item = u64>) -> Duration {
+    /// their order. Each comes with its tag and its backoff, in case this is its first failure.
+    pub(super) fn next(&mut self, failed: impl Iterator<Item = (u64, Backoff)>) -> Duration {
         let now = Instant::now();
         self.0.retain(|_, pause| now < pause.failed_at + MEMORY);
 
-        let next_of = |tag| {
+        let next_of = |(tag, backoff)| {
             let pause = self.0.entry(tag).or_insert_with(|| Pause {
-                backoff: Backoff::slow(),
+                backoff,
                 failed_at: now,
             });
             pause.failed_at = now;
             pause.backoff.next()
         };
-        tags.map(next_of).max().unwrap_or_default()
+        failed.map(next_of).max().unwrap_or_default()
+    }
+}
+
+/// A single result with one queue leaves no copies elsewhere, so it is repeated sooner.
+pub(super) fn backoff_for(delivery: &Delivery, results: &Held, topology: &Writer) -> Backoff {
+    let mut results = results.publications();
+    match (results.next(), results.next()) {
+        (Some(only), None) if topology.has_one_queue(only) => Backoff::steady(),
+        // A consumer timeout must not start the pauses anew, and the tag does not outlast one.
+        _ if delivery.redelivered() => Backoff::slow().after(2),
+        _ => Backoff::slow(),
     }
 }
