@@ -257,25 +257,29 @@ async fn the_spare_connection_knows_the_type_of_a_queue_that_the_main_one_has_de
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_missing_queue_is_declared_again_although_its_consume_was_dropped() {
-    let (options, mut servers) = scripted();
-    let greeting = greeting_of_rabbitmq("4.3.0");
-    let (client, mut peer) = tokio::join!(connect(options), servers.accept_as(greeting));
-    let declaring = client.declare(durable("work"));
-    tokio::join!(declaring, accept_declare(&mut peer))
-        .0
-        .unwrap();
-    let (channel, _) = tokio::select! {
-        biased;
-        _ = client.consume(Consume::new("work")) => panic!("the broker has not answered"),
-        asked = next_method::<basic::Consume>(&mut peer) => asked.unwrap(),
-    };
-    sleep(Duration::from_millis(10)).await;
+async fn a_dropped_consume_brings_its_missing_queue_back_unless_that_is_auto_delete() {
+    let queue = QueueDeclare::new("work").durable();
+    for (queue, comes_back) in [(queue.clone(), true), (queue.auto_delete(), false)] {
+        let (options, mut servers) = scripted();
+        let greeting = greeting_of_rabbitmq("4.3.0");
+        let (client, mut peer) = tokio::join!(connect(options), servers.accept_as(greeting));
+        let declaring = client.declare(Topology::new().queue(queue));
+        tokio::join!(declaring, accept_declare(&mut peer))
+            .0
+            .unwrap();
+        let (channel, _) = tokio::select! {
+            biased;
+            _ = client.consume(Consume::new("work")) => panic!("the broker has not answered"),
+            asked = next_method::<basic::Consume>(&mut peer) => asked.unwrap(),
+        };
+        sleep(Duration::from_millis(10)).await;
 
-    let text = "NOT_FOUND - no queue 'work' in vhost '/'";
-    peer.close_channel(channel, ReplyCode::NOT_FOUND, text)
-        .await;
-    assert_eq!(accept_declare(&mut peer).await, "work");
+        let text = "NOT_FOUND - no queue 'work' in vhost '/'";
+        peer.close_channel(channel, ReplyCode::NOT_FOUND, text)
+            .await;
+        let declared = timeout(Duration::from_secs(5), accept_declare(&mut peer)).await;
+        assert_eq!(declared.is_ok(), comes_back);
+    }
 }
 
 /// Each commit would fail without a wait, so on one thread the close would never reach its deadline.
