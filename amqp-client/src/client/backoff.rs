@@ -49,12 +49,6 @@ impl Backoff {
         Backoff::new(Duration::from_secs(1), Duration::from_secs(30))
     }
 
-    /// Goes on as if so many attempts had failed.
-    pub(super) fn after(mut self, attempts: u32) -> Self {
-        (0..attempts).for_each(|_| _ = self.next());
-        self
-    }
-
     /// Returns the next delay, and doubles the span up to the maximum.
     pub(super) fn next(&mut self) -> Duration {
         let span = self.span;

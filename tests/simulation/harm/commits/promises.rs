@@ -60,7 +60,11 @@ fn most_repeats(world: World) -> usize {
         0
     } else {
         // One copy of a commit in each second, as a program makes that waits between attempts.
-        let copies = world.outage().as_secs() as u32 + COMMITS;
+        let mut copies = world.outage().as_secs() as u32 + COMMITS;
+        // At a timeout the broker delivers each prefetched input again, whatever its pause.
+        if world.event == Event::Timeout {
+            copies += u32::from(world.prefetch());
+        }
         (copies * world.messages_per_commit()) as usize
     }
 }

@@ -365,28 +365,3 @@ async fn the_end_of_the_main_connection_releases_no_message_to_the_second_one() 
     let reason = published.unwrap_err().reason;
     assert!(matches!(reason, FailureReason::NotSent(_)), "{reason:?}");
 }
-
-#[tokio::test(start_paused = true)]
-async fn fire_and_forget_reports_no_loss_for_a_durable_queue_that_is_only_slow() {
-    let (options, mut servers) = scripted();
-    let client = Client::start(options).unwrap();
-    let mut first = servers.accept().await;
-    let declared = serve(&mut first, client.declare(both_queues()), |_| None);
-    declared.await.unwrap();
-    drop(first);
-
-    let mut server = Server::new(servers.accept().await);
-    let until_a_publish = async {
-        while let Received::Method(channel, method) = server.receive(FOREVER).await {
-            match method.id() {
-                MethodId::BASIC_PUBLISH => break,
-                MethodId::QUEUE_DECLARE => {}
-                _ => _ = server.answer(channel, method).await,
-            }
-        }
-    };
-    let forgetful = client.fire_and_forget();
-    let (sent, ()) = tokio::join!(forgetful.publish("x", "both", message("")), until_a_publish);
-    sent.unwrap();
-    assert_eq!(client.metrics().losses, 0);
-}

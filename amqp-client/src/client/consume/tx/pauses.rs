@@ -11,7 +11,6 @@ use tokio::time::Instant;
 use crate::client::backoff::Backoff;
 use crate::client::publish::held::Held;
 use crate::client::topology::writer::Writer;
-use crate::proto::Delivery;
 
 /// A delivery that has not failed for this time is forgotten.
 const MEMORY: Duration = Duration::from_secs(120);
@@ -45,12 +44,10 @@ impl Pauses {
 }
 
 /// A single result with one queue leaves no copies elsewhere, so it is repeated sooner.
-pub(super) fn backoff_for(delivery: &Delivery, results: &Held, topology: &Writer) -> Backoff {
+pub(super) fn backoff_for(results: &Held, topology: &Writer) -> Backoff {
     let mut results = results.publications();
     match (results.next(), results.next()) {
         (Some(only), None) if topology.has_one_queue(only) => Backoff::steady(),
-        // A consumer timeout must not start the pauses anew, and the tag does not outlast one.
-        _ if delivery.redelivered() => Backoff::slow().after(2),
         _ => Backoff::slow(),
     }
 }

@@ -69,8 +69,7 @@ impl Plan {
                 &item
             };
             // Behind a slow item, the first attempt can come after the client is ready.
-            let is_doubted = self.record.get(&item).is_some_and(|node| node.may_be_gone);
-            if (has_failed || is_doubted && self.is_untried(&item))
+            if (has_failed || self.is_untried(&item))
                 && let Key::Queue(name) | Key::Exchange(name) = end
                 && let Some(repair) = self.repairs.get_mut(reporter)
                 && repair.loss_reported_at.is_none_or(is_due)
