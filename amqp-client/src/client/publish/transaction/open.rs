@@ -302,7 +302,8 @@ impl Commit {
         if !has_earlier {
             self.open.give_back();
         }
-        let (publisher, shared) = (self.publisher.clone(), self.shared.clone());
+        let publisher = self.publisher.clone();
+        let shared = self.shared.clone();
         let commit = WithConfirms {
             publisher: &publisher,
             precheck: &shared.precheck,

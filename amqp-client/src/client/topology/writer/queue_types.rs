@@ -61,7 +61,8 @@ impl Writer {
         }
         let within = self.connections.options.call_deadline();
         // Other commits wait for their turn to ask, and the caller may not be polled meanwhile.
-        let (writer, message) = (self.clone(), publication.clone());
+        let writer = self.clone();
+        let message = publication.clone();
         let ask = async move { timeout(within, writer.ask_about_route(&message)).await };
         _ = self.connections.runtime.spawn(ask).await;
         self.known_commit_route(publication)
