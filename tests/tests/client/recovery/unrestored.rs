@@ -152,7 +152,8 @@ async fn fire_and_forget_goes_on_without_a_queue_and_reports_that() {
     cut(&broker);
     sleep(RESTORATION).await;
 
-    let (forgetful, mut events) = (client.fire_and_forget(), events.resubscribe());
+    let forgetful = client.fire_and_forget();
+    let mut events = events.resubscribe();
     for (key, losses) in [("other", 0), ("both", 1), ("both", 1)] {
         forgetful.publish("x", key, message("")).await.unwrap();
         assert_eq!(client.metrics().losses, losses);
@@ -201,7 +202,8 @@ async fn a_retired_binding_of_a_passive_topology_holds_nothing() {
     let (broker, client) = declared(sick_queue().binding(retired).passive()).await;
     broker.queue("well").delete();
 
-    let (publisher, began) = (client.publisher(), Instant::now());
+    let publisher = client.publisher();
+    let began = Instant::now();
     for _ in 0..100 {
         let failure = publisher
             .publish("x", "retired", message(""))

@@ -17,8 +17,8 @@ impl Owner {
         let facts = self.feed.facts(self.stated());
         let is_answered = self.feed.read(|life| life.answers.queue_type.is_some());
         if !is_answered && [facts.counts_deliveries, facts.auto_delete].contains(&Fact::Unknown) {
-            let answer =
-                (self.shared.topology).ask_queue_type(&self.bookmark.pool, self.feed.queue());
+            let topology = &self.shared.topology;
+            let answer = topology.ask_queue_type(&self.bookmark.pool, self.feed.queue());
             let queue_type = answer.await.unwrap_or(None);
             self.feed
                 .change(|life| life.answers.queue_type = queue_type);

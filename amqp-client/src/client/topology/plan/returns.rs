@@ -104,12 +104,12 @@ impl Plan {
             let queue = binding.queue().and_then(|queue| self.record.item(queue));
             queue.is_some_and(|queue| !queue.is_temporary_queue())
         };
-        (returned
-            .bindings(&self.record, Purpose::Publish)
-            .into_iter())
-        .filter_map(|(binding, found)| (found == Match::Yes).then_some(binding))
-        .filter(|binding| self.record.is_assumed(binding) && is_to_lasting_queue(binding))
-        .collect()
+        let bindings = returned.bindings(&self.record, Purpose::Publish);
+        bindings
+            .into_iter()
+            .filter_map(|(binding, found)| (found == Match::Yes).then_some(binding))
+            .filter(|binding| self.record.is_assumed(binding) && is_to_lasting_queue(binding))
+            .collect()
     }
 
     /// Returns whether a repair has begun.

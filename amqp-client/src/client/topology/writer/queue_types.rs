@@ -75,7 +75,9 @@ impl Writer {
 
     fn look_up(&self, publication: &Publication) -> Lookup {
         let record = &self.plan.lock().record;
-        (self.commit_routes.lock()).get(publication, record, Lookup::of)
+        self.commit_routes
+            .lock()
+            .get(publication, record, Lookup::of)
     }
 
     async fn ask_about_route(&self, publication: &Publication) {
