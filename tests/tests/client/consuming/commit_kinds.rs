@@ -181,7 +181,8 @@ async fn a_queue_that_was_replaced_is_asked_again() {
 async fn a_publish_that_is_not_polled_does_not_hold_up_the_question_of_another() {
     let broker = broker_with(Classic).await;
     let client = client_of(&broker, ConnectOptions::new(), bound(queue("out"))).await;
-    let (mut first, mut second) = (client.transaction(), client.transaction());
+    let mut first = client.transaction();
+    let mut second = client.transaction();
     let mut neglected = pin!(first.publish("x", "", message("")));
     assert!(futures_util::poll!(&mut neglected).is_pending());
 
@@ -210,4 +211,24 @@ async fn the_pauses_of_a_rejected_result_grow_although_others_are_committed() {
     }
     let attempts = nacks.times_applied();
     assert!((4..20).contains(&attempts), "{attempts}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unanswered_question_does_not_cost_a_deadline_for_each_result() {
+    let broker = broker_with(Classic).await;
+    let deadline = Duration::from_secs(10);
+    let options = ClientOptions::new(ConnectOptions::new().heartbeat(0).rpc_deadline(deadline));
+    let client = connect(over_pipes(options, broker.clone())).await;
+    client.declare(bound(queue("out")).passive()).await.unwrap();
+    assert!(broker.queue("in").put("7"));
+    let mut jobs = client.consume_tx(Consume::new("in")).await.unwrap();
+    let mut job = jobs.next().await.unwrap();
+    for _ in 0..50 {
+        job.publish("x", "", message("")).unwrap();
+    }
+
+    broker.clients()[0].stop_reading();
+    let began = Instant::now();
+    job.commit(Ack).await.unwrap_err();
+    assert!(began.elapsed() < 5 * deadline, "{:?}", began.elapsed());
 }
