@@ -52,28 +52,13 @@ async fn store_readings(client: &Client) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// The worker's queue, with the arguments that the example `production` explains.
-fn topology() -> Topology {
-    let readings = QueueDeclare::new("readings")
-        .durable()
-        .queue_type(QueueType::Quorum)
-        .delivery_limit(20)
-        .dead_letter_exchange("")
-        .dead_letter_routing_key("readings.dead")
-        .dead_letter_strategy(DeadLetterStrategy::AtLeastOnce)
-        .overflow(QueueOverflow::RejectPublish);
-    let dead_letters = QueueDeclare::new("readings.dead")
-        .durable()
-        .queue_type(QueueType::Quorum)
-        .delivery_limit(1_000_000);
-    Topology::new().queue(readings).queue(dead_letters)
-}
-
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     amqp_examples::answer_version();
     let client = Client::connect(amqp_examples::broker().await?).await?;
-    client.declare(topology()).await?;
+    client
+        .declare(Topology::new().work_queue("readings"))
+        .await?;
 
     let mut readings = client.publisher().batch();
     for number in 0..1000 {

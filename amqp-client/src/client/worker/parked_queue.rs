@@ -1,7 +1,7 @@
 //! Declares the queue for parked messages, so that a message is as safe there as it was before.
 //!
-//! A queue that exists stays as it is. For a declaration with a delivery limit, the topology falls
-//! back to a plain one if the broker refuses the limit.
+//! A queue that exists stays as it is. If the broker refuses the arguments, the topology tries
+//! the declaration with fewer.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -9,7 +9,7 @@ use amqp_codec::ShortStr;
 
 use super::existing::{self, Presence};
 use crate::client::consume::state::ConsumeState;
-use crate::client::topology::description::safe_queues::KEEPING_DELIVERY_LIMIT;
+use crate::client::topology::description::safe_queues::keeping_failed_messages;
 use crate::client::topology::description::{Role, Topology};
 use crate::client::topology::facts::QueueFacts;
 use crate::declare::{QueueDeclare, QueueType};
@@ -30,8 +30,9 @@ enum Kind {
     RequestedQuorum,
     /// A quorum queue, like the worker's own.
     Quorum,
-    /// The default type of the virtual host, with the high limit if that type is quorum. The broker
-    /// tells no client its default type, but refuses the limit for a new queue of any other.
+    /// The default type of the virtual host, with the arguments of `Quorum` if that type is quorum.
+    /// The broker tells no client its default type, but refuses the delivery limit for a new queue
+    /// of any other.
     DefaultWithLimit,
     /// The default type, without arguments.
     Plain,
@@ -93,10 +94,10 @@ impl ParkedQueue {
     fn declaration(&self) -> QueueDeclare {
         let queue = QueueDeclare::new(&self.name).durable();
         match self.kind {
-            Kind::RequestedQuorum | Kind::Quorum => queue
-                .queue_type(QueueType::Quorum)
-                .delivery_limit(KEEPING_DELIVERY_LIMIT),
-            Kind::DefaultWithLimit => queue.delivery_limit(KEEPING_DELIVERY_LIMIT),
+            Kind::RequestedQuorum | Kind::Quorum => {
+                keeping_failed_messages(queue.queue_type(QueueType::Quorum))
+            }
+            Kind::DefaultWithLimit => keeping_failed_messages(queue),
             Kind::Plain => queue,
         }
     }

@@ -9,10 +9,11 @@ use amqp_client::prelude::*;
 use amqp_test_support::wait;
 use amqp_tests::rabbitmq::Vhost;
 use amqp_tests::{Broker, Version};
+use serde_json::json;
 use tokio::sync::broadcast::Receiver;
 use tokio::time::sleep;
 
-use super::outages::{SECOND, create, fill, start, typed, with_work};
+use super::outages::{SECOND, client_of, create, fill, start, typed, with_work};
 use crate::consuming::queue::{Running, Seen};
 use crate::support::*;
 
@@ -149,21 +150,61 @@ async fn a_new_default_queue_type_stops_no_restore(version: Version) {
     assert_eq!(site.losses(), [""; 0]);
 }
 
+/// The patterns of the guide's policies for queues.
+fn patterns_of_the_guide() -> [&'static str; 2] {
+    let lines = include_str!("../../../../amqp-client/guide/retries.md").lines();
+    let commands =
+        lines.filter(|line| line.starts_with("rabbitmqctl set_policy --apply-to queues"));
+    let patterns = commands.map(|command| command.split('\'').nth(1).unwrap());
+    Vec::from_iter(patterns).try_into().unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_patterns_of_the_guide_match_no_queue_that_the_client_adds() {
+    for pattern in patterns_of_the_guide() {
+        let policy = json!({"vhost": "/", "name": "orders", "pattern": pattern, "priority": 0,
+                            "apply-to": "queues", "definition": {"expires": 1000}});
+        let definitions = json!({"policies": [policy]}).to_string();
+        let builder = amqp_broker::Broker::builder().definitions(definitions);
+        let broker = Arc::new(builder.unwrap().start().await.unwrap());
+        let client = client_of(&broker).await;
+        let (topology, delayed) = Topology::new()
+            .work_queue("orders")
+            .delay_queue("orders", HOUR);
+        client.declare(topology).await.unwrap();
+        for delays in [&[HOUR][..], &[SECOND], &[SECOND, HOUR]] {
+            let worker = client.worker("orders").retry_delays(delays);
+            start(worker).await.0.stop().await;
+        }
+        // A worker declares these while its parked queue is down, or if it may declare no exchange.
+        let rare = ["orders.retry.0", "orders.retry", "orders.retry.1"];
+        assert!(rare.iter().all(|name| broker.queue(name).declare()));
+        client.close().await.unwrap();
+
+        sleep(10 * SECOND).await;
+        assert!(!broker.queue("orders").exists(), "{pattern}");
+        let suffixes = ["dead", "parked", "retry.101", "retry.102", "retry.121"];
+        let usual = suffixes.map(|suffix| format!("orders.{suffix}"));
+        for name in usual
+            .iter()
+            .map(String::as_str)
+            .chain(rare)
+            .chain([&*delayed])
+        {
+            assert!(broker.queue(name).exists(), "{pattern} matches {name}");
+        }
+    }
+}
+
 mod patterns {
     use super::*;
 
     on_each_version!(only_a_wide_policy_removes_failed_messages);
 
-    const SAFE: [(&str, &str); 2] = [
-        ("exact", "^orders$"),
-        ("most", r"^orders(?!.*\.(retry(\.\d+)?|parked)$)"),
-    ];
-
     async fn only_a_wide_policy_removes_failed_messages(version: Version) {
         let mut site = Site::new(version).await;
         let mut workers = Vec::new();
-        for (name, pattern) in SAFE {
-            assert!(include_str!("../../../../amqp-client/guide/retries.md").contains(pattern));
+        for (name, pattern) in ["exact", "most"].into_iter().zip(patterns_of_the_guide()) {
             workers.push(site.worker(name, &[HOUR]).await);
             site.set_policy(name, pattern, &["message-ttl", "expires"])
                 .await;
@@ -216,7 +257,8 @@ async fn a_vanished_queue_for_failed_messages_is_reported_once() {
         let _running = start(client.worker("work").retry_delays(delays)).await;
         for (vanishes, losses) in [(false, 0), (true, 1), (false, 1), (true, 2)] {
             assert!(!vanishes || broker.queue(queue).delete());
-            let topology = Topology::new().queue(typed(queue, Quorum).delivery_limit(1_000_000));
+            let parked = typed(queue, Quorum).delivery_limit(1_000_000);
+            let topology = Topology::new().queue(parked.overflow(QueueOverflow::RejectPublish));
             match occasion {
                 "failures" => fill(&broker, 0..30),
                 "reconnect" => reconnected(&client, || cut(&broker)).await,

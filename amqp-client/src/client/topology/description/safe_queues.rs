@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::Topology;
+use super::{Role, Topology};
 use crate::declare::{DeadLetterStrategy, QueueDeclare, QueueOverflow, QueueType};
 
 /// A message that kills its consumers does not come back for ever.
@@ -12,7 +12,7 @@ const WORK_DELIVERY_LIMIT: u32 = 20;
 
 /// Each look at a message can count against the limit. RabbitMQ 3.10 takes -1 for a limit that is
 /// exceeded.
-pub(in crate::client) const KEEPING_DELIVERY_LIMIT: u32 = 1_000_000;
+const KEEPING_DELIVERY_LIMIT: u32 = 1_000_000;
 
 impl Topology {
     /// Adds a queue for a [`Worker`](crate::client::Worker), and `NAME.dead` for its dead letters.
@@ -27,6 +27,10 @@ impl Topology {
     /// | | `dead_letter_strategy(AtLeastOnce)` | The broker keeps a dead letter while `NAME.dead` is missing or down. |
     /// | | `overflow(RejectPublish)` | With any other overflow, RabbitMQ ignores that strategy. |
     /// | `NAME.dead` | `delivery_limit(1_000_000)` | With the default limit, one look at a dead letter can drop it. |
+    /// | | `overflow(RejectPublish)` | Under a policy with a length limit, further dead letters wait in `NAME`, and do not push out the oldest. |
+    ///
+    /// If `NAME.dead` exists without that overflow, it stays as it is. The broker then logs one refused
+    /// declaration for each connection.
     ///
     /// `queue` is a name, or a declaration with further arguments for `NAME`. **An argument that is
     /// also in the table replaces the value there.** Only `delivery_limit` is safe to replace.
@@ -48,8 +52,8 @@ impl Topology {
             work = work.argument(name, value);
         }
 
-        let dead = quorum(QueueDeclare::new(dead)).delivery_limit(KEEPING_DELIVERY_LIMIT);
-        self.queue(work).queue(dead)
+        let dead = keeping_failed_messages(quorum(QueueDeclare::new(dead)));
+        self.queue(work).queue_for(Role::DeadLetters, dead)
     }
 
     /// Adds a queue that keeps each message for `delay`, and then until the queue `target` has
@@ -78,6 +82,13 @@ impl Topology {
 
 fn quorum(queue: QueueDeclare) -> QueueDeclare {
     queue.durable().queue_type(QueueType::Quorum)
+}
+
+/// Keeps a quorum queue from dropping a message that is looked at often, or when it is full.
+pub(in crate::client) fn keeping_failed_messages(queue: QueueDeclare) -> QueueDeclare {
+    queue
+        .delivery_limit(KEEPING_DELIVERY_LIMIT)
+        .overflow(QueueOverflow::RejectPublish)
 }
 
 /// Makes `queue` keep each of its dead letters until the queue `target` has taken it.

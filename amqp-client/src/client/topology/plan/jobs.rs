@@ -6,6 +6,7 @@ use tokio::time::Instant;
 
 use super::{Action, FIRST_CALL, LinkState, Plan, Running};
 use crate::client::session::quarantine::HANGING;
+use crate::client::topology::description::forms::Form;
 use crate::client::topology::description::{Item, Role};
 use crate::client::topology::job::Job;
 use crate::client::topology::key::Key;
@@ -129,7 +130,7 @@ impl Plan {
             &*step.item,
             named.and_then(|it| it.name.clone()),
         ) {
-            _ if step.uses_fallback => step.item.fallback().map_or(step.item.clone(), Arc::new),
+            _ if step.form() != Form::Stated => Arc::new(step.item.in_form(step.form())),
             _ if !is_server_named && step.binds_empty_name() => {
                 self.give_up(id, empty_name_error(), now);
                 return None;
@@ -183,6 +184,7 @@ impl Plan {
                 .record
                 .get(&step.key)
                 .is_some_and(|node| needs_bindings || node.failed_messages == FailedMessages::Kept);
+        step.has_probe |= step.form() == Form::Existing;
         step.has_probe.then(|| step.item.passive())?.map(Arc::new)
     }
 
