@@ -132,6 +132,20 @@ impl Message {
         self
     }
 
+    pub(crate) fn without_expiration(mut self) -> Self {
+        if self.properties.has(Property::Expiration) {
+            let properties = Properties {
+                expiration: None,
+                ..self.properties()
+            };
+            match PropertyBuf::try_from(&properties) {
+                Ok(properties) => self.properties = properties,
+                Err(_) => return self.mark_invalid(Property::Headers),
+            }
+        }
+        self
+    }
+
     fn mark_invalid(mut self, property: Property) -> Self {
         self.invalid = Some(property);
         self

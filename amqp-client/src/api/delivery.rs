@@ -203,7 +203,7 @@ impl fmt::Debug for Delivery {
     }
 }
 
-/// Converts a delivery into a message that can be published again. See [`proto::Delivery`] for details.
+/// Converts a delivery into a message that can be published again. It is a [verbatim copy](proto::Delivery::verbatim_copy).
 impl From<&Delivery> for Message {
     fn from(delivery: &Delivery) -> Self {
         Message::from(&delivery.message)

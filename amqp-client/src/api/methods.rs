@@ -486,6 +486,15 @@ impl<M> Channel<M> {
         });
     }
 
+    /// Treats an unsettled delivery like one that is too large. Fails if the channel has ended.
+    pub(crate) fn pass_over(&self, tag: DeliveryTag) -> Result<(), Error> {
+        self.core.with(|view| {
+            view.pass_over(tag);
+            Ok(())
+        })?;
+        Ok(())
+    }
+
     pub(crate) fn requeue_too_large(&self) {
         // If the channel has ended, the messages are back already.
         let _ = self.core.with(|view| {

@@ -123,6 +123,13 @@ impl Health {
             } else if feed.has_full_buffer() {
                 causes.push(NotReady::BufferFull(feed.queue().clone()));
             }
+            if feed.holds_uncopied() {
+                causes.push(NotReady::Handling(format!(
+                    "the worker of '{}' leaves a failed message unacked, because the broker refuses \
+                     its copy, and the topology shows no queue for its dead letter",
+                    OneLine(feed.queue())
+                )));
+            }
         }
         let not_restored = parts.topology.not_restored();
         causes.extend(not_restored.into_iter().map(NotReady::Topology));

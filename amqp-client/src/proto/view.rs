@@ -392,6 +392,12 @@ impl<P: PublishData> ChannelView<'_, P> {
         }
     }
 
+    /// Treats an unsettled delivery like one that is too large.
+    #[cfg(feature = "tokio")]
+    pub(crate) fn pass_over(&mut self, tag: DeliveryTag) {
+        self.channel.pass_over(tag.number());
+    }
+
     /// Cancels a consumer that the program has dropped. Messages that still arrive for it are requeued.
     pub fn forget_consumer(&mut self, consumer: ConsumerId) {
         if self.check_open().is_ok() {

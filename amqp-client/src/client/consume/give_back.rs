@@ -16,13 +16,13 @@ use super::delivery_limit::{DeliveryLimit, Occasion, Way};
 use super::entrance::Entrance;
 use super::feed::{Source, Unsaved};
 use super::state::ConsumeState;
-use crate::api::Consumer;
-use crate::client::broker_errors::ErrorClass;
+use crate::api::{ConfirmChannel, Consumer};
+use crate::client::broker_errors::{ErrorClass, is_due_to_message};
 use crate::client::session::connections::Route;
 use crate::client::session::pool::Pool;
 use crate::client::topology::facts::Fact;
 use crate::declare::QueueType;
-use crate::error::{Chain, Error, OneLine};
+use crate::error::{Chain, Error, OneLine, UsageError};
 use crate::proto;
 
 /// Requeues or saves the unread messages of a consumer that has ended.
@@ -181,14 +181,47 @@ async fn publish_copies(
     messages: &mut VecDeque<Unsaved>,
 ) -> Result<(), Error> {
     // During an alarm, a publish would block the connection of the consumers.
-    let open = |pool: Arc<Pool>| async move { pool.channel().await?.confirm_select().await };
-    let connections = &shared.connections;
-    let channel = connections
-        .on_connection(Route::SecondConnection, open)
-        .await?;
+    let open = async || {
+        let open = |pool: Arc<Pool>| async move { pool.channel().await?.confirm_select().await };
+        let connections = &shared.connections;
+        connections
+            .on_connection(Route::SecondConnection, open)
+            .await
+    };
+    let mut channel = open().await?;
+    let mut result = publish_first(messages.len(), &channel, entrance, messages).await;
+    if !has_refused_a_message(&channel) || messages.len() == 1 {
+        return result;
+    }
 
+    // The close has failed the other copies too, and does not say which one was refused. Those
+    // that were tried move to the back.
+    for _ in 0..messages.len() {
+        if has_refused_a_message(&channel) {
+            channel = open().await?;
+        }
+        if let Err(error) = publish_first(1, &channel, entrance, messages).await {
+            messages.rotate_left(1);
+            result = Err(error);
+        }
+    }
+    result
+}
+
+fn has_refused_a_message(channel: &ConfirmChannel) -> bool {
+    let closed = channel.close_reason();
+    closed.is_some_and(|closed| is_due_to_message(&UsageError::ChannelClosed(closed)))
+}
+
+/// Like [`publish_copies`], for the first `count` messages, which are sent together.
+async fn publish_first(
+    count: usize,
+    channel: &ConfirmChannel,
+    entrance: Option<&Entrance>,
+    messages: &mut VecDeque<Unsaved>,
+) -> Result<(), Error> {
     let mut confirms = Vec::new();
-    for message in &*messages {
+    for message in messages.iter().take(count) {
         let copy = message.copy.through(entrance.map(Entrance::name));
         confirms.push(
             channel

@@ -10,25 +10,11 @@
 
 use amqp_codec::{LongStr, ShortStr, Table, TooLong, table};
 
+use super::copy::{self, Target};
 use crate::message::{Message, Publication};
 use crate::proto;
 
 pub(in crate::client) const SAVED_ROUTE: &str = "x-saved-route";
-
-/// The broker's notes on the first and the last queue that has dead-lettered a message. The first
-/// header of each names the queue.
-pub(in crate::client) const DEATH_NOTES: [[&str; 3]; 2] = [
-    [
-        "x-first-death-queue",
-        "x-first-death-exchange",
-        "x-first-death-reason",
-    ],
-    [
-        "x-last-death-queue",
-        "x-last-death-exchange",
-        "x-last-death-reason",
-    ],
-];
 
 /// Permissions and policies for a worker's exchanges match a name of this form.
 const ENTRANCE_INFIX: &str = ".retry.";
@@ -52,16 +38,8 @@ impl SavedCopy {
             )
         };
         let (exchange, routing_key) = first_route(original, queue).unwrap_or_else(shown);
-        let mut message = Message::from(original).mandatory();
-        // These repeat `x-death`, and only in a copy do they count against a limit in bytes.
-        if original.header("x-death").is_some() {
-            message = DEATH_NOTES
-                .into_iter()
-                .flatten()
-                .fold(message, Message::without_header);
-        }
         SavedCopy {
-            message,
+            message: copy::of(original, Target::SameQueue).mandatory(),
             queue: queue.clone(),
             exchange,
             routing_key,

@@ -93,7 +93,7 @@ impl ConsumeState {
         (error.closed()).is_some_and(|closed| may_have_caused(closed, *method, name().as_ref()))
     }
 
-    pub(super) fn report_loss(&self, queue: &ShortStr<'static>, count: Option<u64>) {
+    pub(in crate::client) fn report_loss(&self, queue: &ShortStr<'static>, count: Option<u64>) {
         self.recorder.loss();
         let queue = queue.clone();
         self.options

@@ -50,6 +50,8 @@ struct Tally {
     too_large: u64,
     /// The highest delivery count among those that are too large.
     highest_too_large: Option<u64>,
+    /// Whether one of them is a failed message that a worker could not copy.
+    has_uncopied: bool,
     acked: u64,
 }
 
@@ -242,5 +244,16 @@ impl Window {
         let tally: &mut Tally = &mut self.consumers[key.0];
         tally.highest_too_large = tally.highest_too_large.max(Some(delivery_count));
         tally.too_large += u64::from(tally.standing < Standing::Interrupted);
+    }
+
+    /// Counts a failed message that a worker could not copy, as one that is too large.
+    pub(super) fn count_uncopied(&mut self, key: ConsumerKey, delivery_count: u64) {
+        self.count_too_large(key, delivery_count);
+        self.consumers[key.0].has_uncopied = true;
+    }
+
+    pub(super) fn holds_uncopied(&self) -> bool {
+        let holds = |tally: &Tally| tally.has_uncopied && tally.standing < Standing::Interrupted;
+        self.consumers.iter().any(|(_, tally)| holds(tally))
     }
 }

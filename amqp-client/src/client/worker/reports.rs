@@ -9,6 +9,8 @@ use tracing::field::debug;
 use crate::client::consume::delivery::{Delivery, Verdict};
 use crate::client::consume::state::ConsumeState;
 use crate::client::event::ClientEvent;
+use crate::client::publish::failure::FailureReason;
+use crate::error::Chain;
 
 pub(super) struct Reports {
     client: Arc<ConsumeState>,
@@ -23,6 +25,8 @@ pub(super) enum Outcome {
     Parked,
     /// In the detour, because the parked queue is down.
     WaitsForParkedQueue,
+    /// Unacked, because no copy can be made, and no queue is known to get its dead letter.
+    PassedOver,
     /// The worker has made no copy, so the verdict of the delivery tells.
     NotMoved,
 }
@@ -48,6 +52,7 @@ impl Reports {
                 "will be retried"
             }
             Outcome::WaitsForParkedQueue => "waits until it can be parked",
+            Outcome::PassedOver => "stays unacked",
             Outcome::NotMoved => match delivery.verdict() {
                 Some(Verdict::Reject) => "is rejected",
                 Some(Verdict::Ack) => "is acked by its handler",
@@ -73,6 +78,24 @@ impl Reports {
             attempt,
             error: error.to_owned(),
         });
+    }
+
+    pub(super) fn cannot_copy(&self, delivery: &Delivery, refusal: &FailureReason) {
+        tracing::error!(
+            queue = ?self.queue,
+            message_id = delivery.message_id().map(debug),
+            failure = %Chain(refusal),
+            "a failed message cannot be copied"
+        );
+    }
+
+    pub(super) fn lost_headers(&self, delivery: &Delivery) {
+        tracing::error!(
+            queue = ?self.queue,
+            message_id = delivery.message_id().map(debug),
+            "a failed message is parked without some of its headers"
+        );
+        self.client.report_loss(&self.queue, None);
     }
 
     /// This is no warning, because the handler has reported no failure.

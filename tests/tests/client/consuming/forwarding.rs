@@ -1,6 +1,7 @@
 //! What `Message::from` keeps of a delivery.
 
 use std::future::ready;
+use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_client::Message;
@@ -12,7 +13,8 @@ use crate::support::*;
 
 on_each_stage!(
     a_forward_is_not_routed_by_the_cc_of_its_original,
-    a_relay_keeps_cc_through_the_inner_delivery,
+    a_verbatim_copy_keeps_cc,
+    only_a_verbatim_copy_keeps_the_time_to_live,
     a_forward_has_no_delivery_counts,
     a_parked_message_that_is_put_back_gets_all_its_retries,
 );
@@ -38,7 +40,7 @@ async fn a_forward_is_not_routed_by_the_cc_of_its_original(stage: Stage) {
     }
 }
 
-async fn a_relay_keeps_cc_through_the_inner_delivery(stage: Stage) {
+async fn a_verbatim_copy_keeps_cc(stage: Stage) {
     let queue = Queue::new(stage, Classic).await;
     let audit = Queue::new(stage, Classic).await;
     let client = queue.client().await;
@@ -47,9 +49,32 @@ async fn a_relay_keeps_cc_through_the_inner_delivery(stage: Stage) {
 
     let delivery = client.get(&queue.name).await.unwrap().unwrap();
     queue
-        .publish("", &queue.name, Message::from(&*delivery))
+        .publish("", &queue.name, delivery.verbatim_copy())
         .await;
     assert_eq!(audit.rest().await, [0, 0]);
+}
+
+async fn only_a_verbatim_copy_keeps_the_time_to_live(stage: Stage) {
+    let queue = Queue::new(stage, Classic).await;
+    let client = queue.client().await;
+    for _ in 0..2 {
+        let expiring = message("0").expiration("600000").header("tenant", "acme");
+        queue.publish("", &queue.name, expiring).await;
+    }
+    let delivery = Arc::new(client.get(&queue.name).await.unwrap().unwrap());
+    let mut transactions = client.consume_tx(queue.consume()).await.unwrap();
+    let in_transaction = soon("a delivery", transactions.next()).await.unwrap();
+
+    for (copy, verbatim) in [
+        (Message::from(&delivery), delivery.verbatim_copy()),
+        (
+            Message::from(&in_transaction),
+            in_transaction.verbatim_copy(),
+        ),
+    ] {
+        assert_eq!(copy.properties().expiration, None);
+        assert_eq!(copy.expiration("600000"), verbatim);
+    }
 }
 
 async fn a_forward_has_no_delivery_counts(stage: Stage) {

@@ -35,7 +35,8 @@ async fn a_copy_keeps_its_keys_and_leaves_no_exchange() {
     for version in VERSIONS {
         for is_listed in [false, true] {
             let backlog = Backlog::new(version, quorum("work")).await;
-            let backlog = at_its_last_delivery(backlog, message("7").cc(["milk"])).await;
+            let backlog =
+                at_its_last_delivery(backlog, message("7").cc(["milk"]).ttl(60 * SECOND)).await;
             let client = backlog.client(Unstated).await;
             match is_listed {
                 true => list(&client).await,
@@ -59,6 +60,7 @@ async fn a_copy_keeps_its_keys_and_leaves_no_exchange() {
                 (&b"7"[..], Ok("tea"))
             );
             assert!(stored.header("CC").is_some());
+            assert_eq!(stored.properties().expiration.unwrap(), "60000");
             let entrance = stored.exchange_str().unwrap();
             assert!(entrance.starts_with("work.retry."), "{entrance}");
             let passive = ExchangeDeclare::new(entrance, ExchangeKind::Fanout).passive();

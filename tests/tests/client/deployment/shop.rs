@@ -19,6 +19,8 @@ pub(super) struct Shop {
     pub(super) app: Client,
     pub(super) admin: Client,
     pub(super) operator: Connection,
+    pub(super) address: SocketAddr,
+    name: String,
     _broker: Host,
 }
 
@@ -48,14 +50,22 @@ impl Shop {
             .replace(r#""admin""#, &format!(r#""admin-{name}""#));
 
         let (address, broker) = start(stage, &name, &definitions).await;
-        let uri = |user: &str| format!("amqp://{user}-{name}:secret@{address}/{name}");
+        let uri = |user| uri(user, address, &name);
         let client = |user| connect(quick(uri(user).as_str().try_into().unwrap()));
         Shop {
             app: client("app").await,
             admin: client("admin").await,
             operator: Connection::open(uri("admin")).await.unwrap(),
+            address,
+            name,
             _broker: broker,
         }
+    }
+
+    /// Another client of the user `app`, for a proxy in front of the broker.
+    pub(super) async fn app_at(&self, proxy: SocketAddr) -> Client {
+        let uri = uri("app", proxy, &self.name);
+        connect(quick(uri.as_str().try_into().unwrap())).await
     }
 
     pub(super) async fn channel(&self) -> Channel {
@@ -76,6 +86,10 @@ impl Shop {
         })
         .await;
     }
+}
+
+fn uri(user: &str, address: SocketAddr, shop: &str) -> String {
+    format!("amqp://{user}-{shop}:secret@{address}/{shop}")
 }
 
 async fn start(stage: Stage, name: &str, definitions: &str) -> (SocketAddr, Host) {

@@ -4,9 +4,11 @@ use std::future::ready;
 use std::time::Duration;
 
 use amqp_client::QueueType::{Classic, Quorum};
+use amqp_client::codec::Method;
 use amqp_client::prelude::*;
 use amqp_client::{Connection, ExchangeDelete, QueueDelete};
-use amqp_tests::{Log, Version};
+use amqp_tests::proxy::{Passing, method_frame};
+use amqp_tests::{Log, Proxy, Version};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 use tracing::Level;
@@ -20,6 +22,7 @@ on_each_stage!(
     a_dead_letter_exchange_gets_a_retry_by_its_first_keys,
     a_user_with_few_permissions_retries_and_replays,
     the_definitions_of_the_guide_keep_the_keys,
+    those_definitions_work_where_a_passive_declaration_needs_configure,
     what_release_0_1_9_has_stored_is_handled,
     the_alternate_exchange_of_a_policy_takes_no_retry,
 );
@@ -150,10 +153,43 @@ async fn a_user_with_few_permissions_retries_and_replays(stage: Stage) {
     }
 }
 
-async fn the_definitions_of_the_guide_keep_the_keys(stage: Stage) {
+fn definitions_of_the_guide() -> Value {
     let (_, rest) = GUIDE.split_once("```json").unwrap();
     let (definitions, _) = rest.split_once("```").unwrap();
-    let shop = shop(stage, serde_json::from_str(definitions).unwrap(), "new").await;
+    serde_json::from_str(definitions).unwrap()
+}
+
+/// A proxy imitates RabbitMQ 4.2.6 and 4.3.0: without the flag `passive`, each version checks the
+/// configure permission.
+async fn those_definitions_work_where_a_passive_declaration_needs_configure(stage: Stage) {
+    let mut shop = shop(stage, definitions_of_the_guide(), "new").await;
+    let proxy = Proxy::start(shop.address).await;
+    proxy.hook(|| {
+        Box::new(|passing, out| {
+            let Passing::Client(frame) = &passing else {
+                return out.pass(passing);
+            };
+            let active = match frame.method() {
+                Some(Method::ExchangeDeclare(mut declare)) => {
+                    declare.passive = false;
+                    method_frame(frame.channel, &declare)
+                }
+                Some(Method::QueueDeclare(mut declare)) => {
+                    declare.passive = false;
+                    method_frame(frame.channel, &declare)
+                }
+                _ => frame.clone(),
+            };
+            out.tell_server(&active);
+        })
+    });
+    shop.app = shop.app_at(proxy.address()).await;
+    reject_a_retry_and_a_replay(&shop).await;
+    shop.until_length("dead", 2).await;
+}
+
+async fn the_definitions_of_the_guide_keep_the_keys(stage: Stage) {
+    let shop = shop(stage, definitions_of_the_guide(), "new").await;
     let log = Log::of_this_thread(Level::WARN);
     reject_a_retry_and_a_replay(&shop).await;
     shop.until_length("dead", 2).await;

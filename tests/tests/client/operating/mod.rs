@@ -1,6 +1,8 @@
 //! What the operator of a service sees of its failures, and how they are repaired.
 
+mod listings;
 mod outages;
 mod replays;
 mod reports;
 mod safe_queues;
+mod uncopyable;

@@ -16,9 +16,10 @@ on_each_stage!(
     a_look_shows_each_message_once_whatever_its_priority,
     looks_at_a_full_queue_drop_no_message,
     a_look_pushes_no_dead_letter_over_a_limit_in_bytes,
+    a_look_drops_no_dead_letter_under_a_limit_of_zero,
 );
 
-async fn until_length(client: &Client, queue: &str, length: u64) {
+pub(super) async fn until_length(client: &Client, queue: &str, length: u64) {
     let has_length = async || client.queue_length(queue).await.unwrap() == length;
     wait::until(&format!("{length} in {queue}"), has_length).await;
 }
@@ -150,6 +151,20 @@ async fn a_look_shows_each_message_once_whatever_its_priority(stage: Stage) {
     }
 }
 
+/// Before RabbitMQ 4.3, a dead letter shows no count, so the client has to know the limit.
+async fn a_look_drops_no_dead_letter_under_a_limit_of_zero(stage: Stage) {
+    let dead = Queue::with(stage, Quorum, |queue| queue.delivery_limit(0)).await;
+    let message = |number: u32| Message::new(number.to_string());
+    dead_letter(stage, &dead, (0..5).map(message).collect(), 1).await;
+    let client = match stage.version {
+        amqp_tests::Version::V4_3 => dead.client().await,
+        _ => dead.client_that_knows().await,
+    };
+    for _ in 0..3 {
+        assert_eq!(look(&dead, &client).await, Vec::from_iter(0..5));
+    }
+}
+
 async fn looks_at_a_full_queue_drop_no_message(stage: Stage) {
     let full = |queue: QueueDeclare| {
         let queue = queue.max_length(9).overflow(QueueOverflow::RejectPublish);
@@ -169,9 +184,10 @@ async fn a_look_pushes_no_dead_letter_over_a_limit_in_bytes(stage: Stage) {
         let dead = Queue::with(stage, Quorum, |queue| queue.max_length_bytes(4000)).await;
         let message = |number: u32| Message::new(format!("{number:0300}"));
         dead_letter(stage, &dead, (0..9).map(message).collect(), failures).await;
-        let client = match failures {
-            1 => dead.client().await,
-            _ => dead.client_that_knows().await,
+        // Since RabbitMQ 4.3, even one failure calls for a copy, unless the limit is stated.
+        let client = match failures == 1 && stage.version != amqp_tests::Version::V4_3 {
+            true => dead.client().await,
+            false => dead.client_that_knows().await,
         };
         for _ in 0..3 {
             assert_eq!(look(&dead, &client).await, Vec::from_iter(0..9));

@@ -106,7 +106,11 @@ impl DeliveryLimit {
         let count = message.counts.total;
         self.may_drop_at_requeue(count)
             && match self.broker.counts_requeues {
-                true => self.is_last_delivery(count),
+                // A dead letter shows the count of its earlier queue, and has none here yet.
+                true => {
+                    self.is_last_delivery(count)
+                        || message.is_new_dead_letter && self.is_last_delivery(0)
+                }
                 false => message.is_new_dead_letter,
             }
     }
@@ -124,11 +128,9 @@ impl DeliveryLimit {
     fn may_drop_after_look(&self, count: u64) -> bool {
         let drops_head =
             self.facts.max_length_bytes.is_some() && self.facts.rejects_publish != Fact::Yes;
-        let limit = match drops_head {
-            true => self.or_default(),
-            false => self.or_default().min(1),
-        };
-        self.is_possible() && count.saturating_add(self.broker.counts_requeues.into()) > limit
+        let is_over_limit =
+            count.saturating_add(self.broker.counts_requeues.into()) > self.or_default();
+        self.is_possible() && (is_over_limit || count > 0 && !drops_head)
     }
 }
 

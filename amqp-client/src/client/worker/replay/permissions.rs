@@ -6,17 +6,6 @@ use crate::client::broker_errors::ErrorClass;
 use crate::client::session::pool::Pool;
 use crate::client::worker::way_back;
 use crate::error::Error;
-use crate::message::Message;
-
-/// RabbitMQ checks the right when a message arrives, and routes it only at the commit.
-pub(super) async fn check_write_right(pool: &Arc<Pool>, exchange: &str) -> Result<(), Error> {
-    if pool.connection.broker().rolls_back {
-        let mut channel = pool.opening_channel().await?.opened_for_tx().await?;
-        channel.publish(exchange, "", Message::new("")).await?;
-        channel.rollback().await?;
-    }
-    Ok(())
-}
 
 /// Returns the exchange through which a message can keep its routing keys, if the user may use it.
 pub(super) async fn find_entrance(pool: &Arc<Pool>, queue: &str) -> Result<Option<String>, Error> {
@@ -34,7 +23,7 @@ pub(super) async fn find_entrance(pool: &Arc<Pool>, queue: &str) -> Result<Optio
     // If the broker refuses that, an operator may have made the exchange.
     is_accepted(declare.await)?;
 
-    let may_publish = is_accepted(check_write_right(pool, &exchange).await)?;
+    let may_publish = is_accepted(way_back::try_publish(pool, &exchange).await)?;
     Ok(may_publish.then_some(exchange))
 }
 

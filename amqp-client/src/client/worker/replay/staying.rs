@@ -5,6 +5,7 @@
 //!
 //! A full queue refuses copies until enough of its messages are taken, so those are tried again.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use amqp_codec::{ShortStr, Value};
@@ -18,9 +19,10 @@ use crate::client::consume::saved_copy::SavedCopy;
 use crate::client::consume::state::ConsumeState;
 use crate::client::publish::failure::{FailureReason, PublishFailure};
 use crate::client::publish::publisher::Publisher;
+use crate::error::Error;
 use crate::proto;
 
-/// The number of the replay that has made a copy. With a high priority, it comes again at once.
+/// The number of the replay that has made a copy, which may come to that replay again.
 pub(super) const COPIED_BY: &str = "x-copied-by";
 
 /// How long the broker may take to confirm the copies. It is short, because a requeue remains.
@@ -36,6 +38,28 @@ enum Route {
     Through(Entrance),
     /// The entrance has failed, and a copy without its keys is better than none.
     ByName,
+}
+
+/// The messages that stay as they are because no copy of them can be made.
+#[derive(Default)]
+pub(super) struct Uncopyable {
+    tags: BTreeSet<u64>,
+    /// How many more exceed the client's own limit.
+    unread: u64,
+    pub(super) first_cause: Option<Error>,
+}
+
+impl Uncopyable {
+    /// The same message may be noted twice.
+    pub(super) fn note(&mut self, message: &proto::Delivery, refusal: PublishFailure) {
+        self.tags.insert(message.tag().number());
+        self.first_cause
+            .get_or_insert_with(|| Error::other(refusal));
+    }
+
+    pub(super) fn count(&self) -> u64 {
+        self.tags.len() as u64 + self.unread
+    }
 }
 
 /// Belongs to one channel.
@@ -55,6 +79,8 @@ pub(super) struct Staying<'a> {
     /// How many messages were added, apart from the replay's own copies that are only held.
     pub(super) added: u64,
     pub(super) copied: u64,
+    pub(super) held: u64,
+    pub(super) uncopyable: Uncopyable,
 }
 
 impl<'a> Staying<'a> {
@@ -77,6 +103,8 @@ impl<'a> Staying<'a> {
             last_held: None,
             added: 0,
             copied: 0,
+            held: 0,
+            uncopyable: Uncopyable::default(),
         }
     }
 
@@ -101,6 +129,13 @@ impl<'a> Staying<'a> {
             self.hold_uncopied();
         }
         result
+    }
+
+    /// Counts a message that exceeds the client's own limit. The close of the channel requeues it.
+    pub(super) fn add_unread(&mut self, cause: Error) {
+        self.added += 1;
+        self.uncopyable.unread += 1;
+        self.uncopyable.first_cause.get_or_insert(cause);
     }
 
     /// Tries the refused copies once more, and requeues all other messages.
@@ -175,6 +210,13 @@ impl<'a> Staying<'a> {
                 Err(failure) if matches!(failure.reason, FailureReason::Rejected) => {
                     self.uncopied.push(original);
                 }
+                Err(failure) if failure.reason.is_due_to_message() => {
+                    self.uncopyable.note(&original, failure);
+                    if self.limit.way(Occasion::Unhandled, (&*original).into()) == Way::Copy {
+                        self.client.report_loss(&self.queue, None);
+                    }
+                    self.hold(original);
+                }
                 Err(failure) => {
                     messages.push((copy, original));
                     result = result.and(Err(failure));
@@ -192,6 +234,7 @@ impl<'a> Staying<'a> {
     }
 
     fn hold(&mut self, message: api::Delivery) {
+        self.held += 1;
         let (_, acker) = message.into_parts();
         let number = |acker: &Acker| acker.tag().number();
         self.last_held = self
