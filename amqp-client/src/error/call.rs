@@ -58,7 +58,7 @@ pub enum UsageError {
     Encode(#[from] EncodeError),
     /// An argument has a value that brokers refuse: a duration or length that is too large, or a float that is infinite
     /// or NaN.
-    #[error("the argument {0:?} cannot be sent")]
+    #[error("the argument {0:?} cannot be sent unless {rule}", rule = rule_for_argument(.0))]
     InvalidArgument(ShortStr<'static>),
     /// The name begins with `amq.`. Only the server creates queues and exchanges with such names.
     #[error("the name {0:?} is reserved for the server")]
@@ -107,6 +107,19 @@ fn rule_for(property: Property) -> &'static str {
         Property::Expiration => "it is whole milliseconds, up to ten years, in at most 255 bytes",
         Property::Timestamp => "it is in 1970 or later",
         _ => "it has at most 255 bytes",
+    }
+}
+
+/// Like [`rule_for`], for an argument of a declaration, a binding or a consumer.
+fn rule_for_argument(name: &ShortStr<'_>) -> &'static str {
+    match name.as_bytes() {
+        b"x-message-ttl" | b"x-consumer-timeout" => "it is at most ten years",
+        b"x-expires" => "it is from one millisecond to ten years",
+        b"x-max-age" => "it is at least one second",
+        b"x-max-length" | b"x-max-length-bytes" => "it is below 2^63",
+        b"x-max-priority" => "it is at least 1",
+        b"x-stream-offset" => "it is an offset below 2^63, or a time in 1970 or later",
+        _ => "its floats are finite",
     }
 }
 

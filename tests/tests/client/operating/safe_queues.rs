@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use amqp_client::QueueType::{Classic, Quorum};
+use amqp_client::client::TopologyError;
 use amqp_client::prelude::*;
 use amqp_tests::proxy::Ending;
 
@@ -93,4 +94,72 @@ async fn the_queues_have_the_arguments_of_the_guide(stage: Stage) {
         exists.await.unwrap();
         queue.operator.queue_declare(by_hand).await.unwrap();
     }
+}
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn server_named(local: &str) -> Topology {
+    Topology::new().server_named_queue(local, QueueDeclare::new("").exclusive())
+}
+
+fn delaying(topology: Topology, target: &str) -> Topology {
+    topology.delay_queue(target, SECOND).0
+}
+
+#[tokio::test]
+async fn a_delay_queue_cannot_have_a_server_named_target() {
+    let (broker, client) = stage().await;
+    let refusal = async |topology| match client.declare(topology).await {
+        Err(error @ TopologyError::Parts(_)) => error.to_string(),
+        other => panic!("{other:?}"),
+    };
+
+    let error = refusal(delaying(server_named("timers"), "timers")).await;
+    assert!(error.contains("cannot be server-named"), "{error}");
+    assert!(client.queue_name("timers").is_some());
+    let error = refusal(delaying(Topology::new(), "timers")).await;
+    assert!(error.contains("'delay.1000ms.timers'"), "{error}");
+    assert!(!broker.queue("delay.1000ms.timers").exists());
+
+    // The binding must not go to a queue of the broker that has the local name.
+    client
+        .declare(delaying(Topology::new(), "late"))
+        .await
+        .unwrap();
+    let binding = Binding::queue("late").to("amq.fanout");
+    let error = refusal(server_named("late").binding(binding)).await;
+    assert_eq!(error.matches("as its target").count(), 2, "{error}");
+    assert_eq!(client.queue_name("late"), None);
+}
+
+#[tokio::test]
+async fn other_uses_of_a_local_name_are_not_refused() {
+    let (_broker, client) = stage().await;
+    client.declare(server_named("mine")).await.unwrap();
+    let name_at_broker = client.queue_name("mine").unwrap().to_string();
+    let by_hand = dead_lettering("jobs", "mine").message_ttl(SECOND);
+    for topology in [
+        delaying(server_named("replies"), "work"),
+        delaying(Topology::new(), &name_at_broker),
+        Topology::new().queue(by_hand),
+        // The name now means another queue.
+        delaying(Topology::new().work_queue("mine"), "mine"),
+        // That queue stays on the broker, and gets the delayed messages.
+        server_named("mine"),
+    ] {
+        client.declare(topology).await.unwrap();
+    }
+    client
+        .delete(delaying(Topology::new(), "mine"))
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn the_error_for_a_long_delay_has_the_limit() {
+    let (_broker, client) = stage().await;
+    let eleven_years = SECOND * 11 * 365 * 86_400;
+    let (topology, _) = Topology::new().delay_queue("work", eleven_years);
+    let error = client.declare(topology).await.unwrap_err();
+    assert!(error.to_string().contains("at most ten years"), "{error}");
 }

@@ -62,7 +62,8 @@ impl Topology {
     ///
     /// The name is `delay.MILLISECONDSms.TARGET`, so a new delay is a new queue. The delay counts
     /// in whole milliseconds, up to ten years. **Add `target` to the same topology**, because no
-    /// publish fails if it is missing.
+    /// publish fails if it is missing. [`Client::declare`](crate::client::Client::declare) refuses
+    /// a longer delay, and a `target` that is [server-named](Self::server_named_queue).
     ///
     /// ```
     /// use std::time::Duration;
@@ -74,10 +75,14 @@ impl Topology {
     /// assert_eq!(in_an_hour, "delay.3600000ms.reminders");
     /// ```
     pub fn delay_queue(self, target: &str, delay: Duration) -> (Self, String) {
-        let name = format!("delay.{}ms.{target}", delay.as_millis());
+        let name = delay_queue_name(target, delay.as_millis());
         let queue = dead_lettering_to(target, QueueDeclare::new(&name)).message_ttl(delay);
         (self.queue(queue), name)
     }
+}
+
+pub(in crate::client) fn delay_queue_name(target: &str, milliseconds: u128) -> String {
+    format!("delay.{milliseconds}ms.{target}")
 }
 
 fn quorum(queue: QueueDeclare) -> QueueDeclare {
