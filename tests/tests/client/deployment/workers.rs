@@ -399,6 +399,7 @@ async fn a_worker_that_cannot_start_leaves_no_queue_behind() {
             work().consume_options(|_| Consume::new("other")),
             "keep its queue",
         ),
+        (work().time_limit(Duration::ZERO), "time limit of zero"),
         (work().retry_delays(&many), "at most 20"),
         (work().retry_delays(&[ms(1), Duration::MAX]), "at most"),
         (work().retries(1, Duration::MAX), "at most"),
@@ -416,6 +417,16 @@ async fn a_worker_that_cannot_start_leaves_no_queue_behind() {
     ] {
         assert!(!broker.queue(queue).exists(), "{queue}");
     }
+}
+
+#[tokio::test]
+async fn a_server_refuses_a_time_limit_of_zero() {
+    let (broker, client) = stage().await;
+    let server = client.server("square").time_limit(Duration::ZERO);
+    let answer = async |_| Ok::<_, String>(message(""));
+    let error = server.run(answer, async {}).await.unwrap_err();
+    assert!(error.to_string().contains("time limit of zero"), "{error}");
+    assert!(!broker.queue("square").exists());
 }
 
 #[tokio::test]
