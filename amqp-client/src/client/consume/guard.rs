@@ -114,6 +114,8 @@ pub(super) struct Guard {
     survived: usize,
     /// The message that a worker is handling alone.
     alone: Option<DeliveryTag>,
+    /// How many messages have gone alone.
+    gone_alone: u64,
 }
 
 impl Guard {
@@ -155,6 +157,10 @@ impl Guard {
 
     pub(super) fn isolated_count(&self) -> u64 {
         self.isolated_count
+    }
+
+    pub(super) fn gone_alone(&self) -> u64 {
+        self.gone_alone
     }
 
     /// When to call [`handle_timeout`](Self::handle_timeout).
@@ -264,6 +270,7 @@ impl Guard {
         }
         self.on_probation.push_back((message.tag, now + PROBATION));
         self.alone = goes_alone.then_some(message.tag);
+        self.gone_alone += u64::from(goes_alone);
         Decision::HandOut(match goes_alone {
             true if limit.calls_for_parking(count) => Treatment::Park,
             true => Treatment::Alone,

@@ -53,8 +53,8 @@ impl HandlerError {
     /// [guide](crate::guide::retries#outages) has the details.
     ///
     /// **Do not return this for a failure that depends on the message**, because one such message
-    /// would hold up the worker for ever. A [`Server`](crate::client::Server) treats it like any
-    /// other error.
+    /// would hold up the worker for ever. The log has the id of the message that is repeated, or of
+    /// the first in its batch. A [`Server`](crate::client::Server) treats this error like any other.
     pub fn unavailable(error: impl Into<BoxError>) -> Self {
         HandlerError {
             error: error.into(),

@@ -18,6 +18,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use amqp_codec::ShortStr;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -51,6 +52,26 @@ struct Ongoing {
     backoff: Backoff,
     next: NextProbe,
     obstacle: Obstacle,
+    /// The id of the message that the log has named last.
+    named_id: Option<ShortStr<'static>>,
+}
+
+/// Names a call in the log, because its message may be the true cause of the outage.
+struct CallName {
+    /// In a batch, that of the first message.
+    message_id: Option<ShortStr<'static>>,
+    messages: usize,
+}
+
+impl CallName {
+    fn of(messages: &[impl AsRef<Delivery>]) -> Self {
+        let first = messages.first().map(AsRef::as_ref);
+        let message_id = first.and_then(|first| first.message_id());
+        CallName {
+            message_id: message_id.map(ShortStr::into_owned),
+            messages: messages.len(),
+        }
+    }
 }
 
 #[derive(Clone)]
@@ -88,7 +109,7 @@ impl Outage {
         call: impl Fn() -> F,
     ) -> Called {
         if self.ongoing.lock().is_none()
-            && let Some(result) = self.unless_unavailable(call().await)
+            && let Some(result) = self.unless_unavailable(messages, call().await)
         {
             return Called::AtOnce(result);
         }
@@ -128,7 +149,9 @@ impl Outage {
                     return Called::Gone;
                 }
                 match call().await {
-                    Err(failed) if failed.blame == Blame::Outage => self.prolong(failed),
+                    Err(failed) if failed.blame == Blame::Outage => {
+                        self.prolong(failed, CallName::of(messages))
+                    }
                     // That may be the fault of the message, but shows no recovery.
                     Err(failed) if matches!(failed.kind, Failure::Timeout) => {
                         return Called::AfterOutage(Err(failed));
@@ -144,7 +167,7 @@ impl Outage {
             if !can_probe() {
                 return Called::Gone;
             }
-            if let Some(result) = self.unless_unavailable(call().await) {
+            if let Some(result) = self.unless_unavailable(messages, call().await) {
                 return Called::AfterOutage(result);
             }
         }
@@ -156,17 +179,21 @@ impl Outage {
 
     /// Takes the result of a call that is no probe. It may have begun before the outage, so its
     /// success ends none.
-    fn unless_unavailable(&self, result: Result<(), Failed>) -> Option<Result<(), Failed>> {
+    fn unless_unavailable(
+        &self,
+        messages: &[impl AsRef<Delivery>],
+        result: Result<(), Failed>,
+    ) -> Option<Result<(), Failed>> {
         match result {
             Err(failed) if failed.blame == Blame::Outage => {
-                self.begin(failed);
+                self.begin(failed, CallName::of(messages));
                 None
             }
             result => Some(result),
         }
     }
 
-    fn begin(&self, failed: Failed) {
+    fn begin(&self, failed: Failed, call: CallName) {
         let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
         let new = Ongoing {
             since: Instant::now(),
@@ -176,6 +203,7 @@ impl Outage {
                 last_failure: failed.clone(),
             },
             backoff,
+            named_id: call.message_id.clone(),
         };
         let mut ongoing = self.ongoing.lock();
         if ongoing.is_some() {
@@ -187,19 +215,33 @@ impl Outage {
         self.has_begun.notify_one();
         tracing::warn!(
             queue = ?self.queue,
+            message_id = call.message_id.as_ref().map(tracing::field::debug),
+            messages = call.messages,
             error = ?failed.with_causes,
             "the handler is unavailable, so the worker waits, and repeats one call"
         );
     }
 
-    fn prolong(&self, failed: Failed) {
+    fn prolong(&self, failed: Failed, call: CallName) {
         let obstacle = self.report(&failed);
+        let mut is_other_message = false;
         if let Some(ongoing) = &mut *self.ongoing.lock() {
             ongoing.obstacle = obstacle;
             ongoing.next = NextProbe {
                 due: Instant::now() + ongoing.backoff.next(),
                 last_failure: failed,
             };
+            is_other_message = ongoing.named_id != call.message_id;
+            ongoing.named_id.clone_from(&call.message_id);
+        }
+
+        if is_other_message {
+            tracing::info!(
+                queue = ?self.queue,
+                message_id = call.message_id.as_ref().map(tracing::field::debug),
+                messages = call.messages,
+                "the outage goes on, and the worker now repeats another call"
+            );
         }
     }
 

@@ -6,8 +6,10 @@ use std::collections::BTreeSet;
 
 use amqp_broker::Version;
 use amqp_client::prelude::*;
+use amqp_tests::Log;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
+use tracing::Level;
 
 use super::backlog::Queue::*;
 use super::backlog::*;
@@ -175,6 +177,34 @@ async fn from_half_of_the_limit_a_message_goes_alone() {
             "{calls:?}"
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_log_names_the_first_messages_that_go_alone_before_their_calls() {
+    let backlog = Backlog::new(Version::V4_3, quorum("work")).await;
+    let client = backlog.client(Stated).await;
+    let publisher = client.publisher();
+    for number in 0..30 {
+        let image = Message::new(number.to_string()).message_id(format!("image-{number}."));
+        publisher.publish("", "work", image).await.unwrap();
+    }
+    backlog.fail(30, 15).await;
+
+    let log = Log::of_this_thread(Level::WARN);
+    let is_named = Seen::default();
+    let shared = (log.clone(), is_named.clone());
+    let handle = move |numbers: Vec<u32>| {
+        let (log, is_named) = &shared;
+        is_named.push(log.count(&format!("image-{}.", numbers[0])) == 1);
+        async {}
+    };
+    let running = RUN.program.start(&client, handle).await;
+    is_named.at_least(30).await;
+    running.stop().await;
+
+    let expected = Vec::from_iter((0..30).map(|call| call < 10));
+    assert_eq!(is_named.all(), expected, "{}", log.text());
+    assert_eq!(log.count("at the level DEBUG"), 1);
 }
 
 /// With the delayed retries of RabbitMQ 4.3, fresh messages come ahead of the failed ones. Here

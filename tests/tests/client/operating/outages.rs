@@ -144,6 +144,35 @@ async fn a_failure_of_the_message_ends_the_outage_and_counts() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_log_names_each_message_that_is_repeated_once() {
+    let log = Log::of_this_thread(Level::INFO);
+    let stage = Simulated::new(Quorum).await;
+    let publisher = stage.client.publisher();
+    for id in ["first", "second", "third"] {
+        let order = Message::new(id).message_id(id);
+        publisher.publish("", "work", order).await.unwrap();
+    }
+
+    // At its time limit, the first message leaves its role to the second.
+    let began = Instant::now();
+    let handle = move |order: Arc<Delivery>| async move {
+        if order.body() == b"first" && began.elapsed() > 10 * SECOND {
+            sleep(3600 * SECOND).await;
+        }
+        Err::<(), _>(HandlerError::unavailable("down"))
+    };
+    let worker = stage.worker().time_limit(SECOND).retries(1, 3600 * SECOND);
+    worker.run(handle, sleep(60 * SECOND)).await.unwrap();
+
+    let text = log.text();
+    let repeats = Vec::from_iter(text.lines().filter(|line| line.contains("repeats")));
+    assert!(
+        matches!(repeats[..], [one, other] if one.contains("first") && other.contains("second")),
+        "{text}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_call_that_hangs_ends_no_outage() {
     let stage = Simulated::new(Quorum).await;
     stage.fill(0..20);
