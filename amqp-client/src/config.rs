@@ -52,6 +52,8 @@ pub struct ConnectOptions {
     pub(crate) heartbeat: WantedHeartbeat,
     pub(crate) limits: Limits,
     pub(crate) deadlines: Deadlines,
+    /// Whether the connect deadline is the `connection_timeout` of a URI.
+    pub(crate) has_deadline_from_uri: bool,
     pub(crate) tls: Option<Tls>,
     pub(crate) joins_acks: bool,
     pub(crate) has_lenient_body_frames: bool,
@@ -126,6 +128,7 @@ impl Default for ConnectOptions {
             heartbeat: WantedHeartbeat::default(),
             limits: Limits::default(),
             deadlines: Deadlines::default(),
+            has_deadline_from_uri: false,
             tls: None,
             joins_acks: true,
             has_lenient_body_frames: false,
@@ -312,6 +315,7 @@ impl ConnectOptions {
     /// addresses. Default: 30 seconds.
     pub fn connect_deadline(mut self, deadline: Duration) -> Self {
         self.deadlines.connect = deadline;
+        self.has_deadline_from_uri = false;
         self
     }
 

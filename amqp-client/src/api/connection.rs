@@ -12,7 +12,7 @@ use crate::auth::Secret;
 use crate::config::ConnectOptions;
 use crate::driver::discards::Discards;
 use crate::driver::{self, ConnectionCore, Shared, close_result};
-use crate::error::{Closed, Error, UsageError};
+use crate::error::{Closed, Error, Initiator, OneLine, UsageError};
 use crate::names::short;
 use crate::proto::{Behaviour, KnownType, ServerInfo};
 
@@ -190,7 +190,8 @@ impl Connection {
     ///
     /// # Errors
     /// The connection ended in another way: the server closed it first, the transport failed, or the server did not
-    /// reply in time.
+    /// reply in time. RabbitMQ does not reply while it [blocks](Self::blocked) the connection. The
+    /// text of the error then has the reason of the alarm.
     ///
     /// # Cancel safety
     /// After the first poll the connection closes even if the future is dropped.
@@ -217,7 +218,21 @@ impl Connection {
 
     async fn close_and_wait(&self, code: ReplyCode, text: ShortStr<'static>) -> Result<(), Error> {
         self.core.start_close(code, text);
-        close_result(self.closed().await)
+        let closed = self.closed().await;
+
+        // A broker that blocks a connection does not read its close. One that has closed the
+        // connection itself has given its own reason.
+        let alarm = self
+            .blocked()
+            .filter(|_| closed.initiator != Initiator::Server);
+        close_result(closed).map_err(|error| match alarm {
+            Some(reason) => {
+                let reason = OneLine(&reason);
+                let text = format!("{error}, and the broker has blocked it in an alarm ({reason})");
+                error.reworded(text, None)
+            }
+            None => error,
+        })
     }
 
     /// Waits until the connection has ended, and returns the reason.

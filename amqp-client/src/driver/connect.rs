@@ -48,7 +48,7 @@ where
     F: Future<Output = io::Result<Vec<SocketAddr>>>,
 {
     options.validate()?;
-    let mut search = Search::new(options.deadlines.clamped().connect);
+    let mut search = Search::new(&options);
     let hosts = options.addresses_or_default();
     let opener = match tokio::time::timeout_at(search.until, Opener::new(options)).await {
         Ok(opener) => opener?,
@@ -156,15 +156,18 @@ fn is_final(error: &AttemptError) -> bool {
 /// The state of the search for a working address: the deadline, and the attempts that have failed.
 struct Search {
     connect: Duration,
+    has_deadline_from_uri: bool,
     until: Instant,
     failures: Vec<Attempt>,
 }
 
 impl Search {
-    fn new(connect: Duration) -> Self {
+    fn new(options: &ConnectOptions) -> Self {
+        let connect = options.deadlines.clamped().connect;
         let until = Instant::now() + connect;
         Search {
             connect,
+            has_deadline_from_uri: options.has_deadline_from_uri,
             until,
             failures: Vec::new(),
         }
@@ -213,7 +216,11 @@ impl Search {
     }
 
     fn out_of_time(self) -> Error {
-        Error::not_connected(self.failures, Some(self.connect))
+        let error = Error::not_connected(self.failures, Some(self.connect));
+        match self.has_deadline_from_uri {
+            true => error.naming_uri_timeout(),
+            false => error,
+        }
     }
 }
 

@@ -37,6 +37,7 @@ impl From<&Uri> for ConnectOptions {
         }
         if let Some(timeout) = parameters.connection_timeout {
             options = options.connect_deadline(timeout);
+            options.has_deadline_from_uri = true;
         }
         if !parameters.auth_mechanisms.is_empty() {
             let mechanisms = parameters.auth_mechanisms.iter();

@@ -20,7 +20,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use crate::support::{
-    connect, cut, message, quick, reconnected, soon, stage, state_classic, stop, until,
+    connect, cut, message, over_pipes, quick, reconnected, soon, stage, state_classic, stop, until,
 };
 
 const HTTP: &[u8] = b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\n\r\n";
@@ -329,4 +329,55 @@ async fn a_topology_error_names_each_cause_once() {
     let error = client.declare(with_bindings(Topology::new(), "")).await;
     let text = error.unwrap_err().to_string();
     assert!(text.ends_with(", and 99 more in the same way"), "{text}");
+}
+
+#[tokio::test]
+async fn a_timeout_from_the_uri_names_its_parameter_and_unit() {
+    const HINT: &str = "connection_timeout is in milliseconds";
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = silent.local_addr().unwrap();
+    let uri = format!("amqp://{address}?connection_timeout=3");
+    let options = ConnectOptions::try_from(uri).unwrap();
+
+    let error = Connection::open(&options).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Timeout);
+    assert!(error.to_string().contains(HINT), "{error}");
+    let briefly = ClientOptions::new(options.clone()).first_connect(Duration::from_secs(3));
+    let error = Client::connect(briefly).await.unwrap_err();
+    assert!(error.to_string().contains(HINT), "{error}");
+
+    let replaced = options.connect_deadline(Duration::from_millis(3));
+    let error = Connection::open(replaced).await.unwrap_err();
+    assert!(!format!("{error:#}").contains(HINT), "{error:#}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_close_that_fails_in_an_alarm_names_the_alarm() {
+    let broker = Arc::new(Broker::start().await.unwrap());
+    assert!(broker.queue("work").declare());
+    let client = connect(over_pipes(quick(ConnectOptions::new()), broker.clone())).await;
+    let (near, far) = tokio::io::duplex(1 << 16);
+    broker.serve(far);
+    let connection = Connection::open_over(near, ConnectOptions::new())
+        .await
+        .unwrap();
+    let channel = connection.open_channel().await.unwrap();
+
+    broker.block("low on memory");
+    let publisher = client.publisher();
+    publisher
+        .publish("", "work", message(""))
+        .await
+        .unwrap_err();
+    // The news of the alarm comes only during this close.
+    channel.publish("", "work", message("")).await.unwrap();
+    for closed in [connection.close().await, client.close().await] {
+        let error = closed.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::ConnectionClosed);
+        assert!(error.closed().is_some());
+        assert!(
+            error.to_string().contains("alarm (low on memory)"),
+            "{error}"
+        );
+    }
 }
