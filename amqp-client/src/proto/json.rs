@@ -1,18 +1,17 @@
 //! Bodies in JSON, with errors that are safe to log.
 
+mod discreet;
+
 use serde::de::Error as _;
 use serde_json::Error;
 
 use super::delivery::Delivery;
+use discreet::{DOES_NOT_FIT, Discreet, DiscreetError, NO_VARIANT_FITS};
 
 const BYTE_ORDER_MARK: &[u8] = b"\xEF\xBB\xBF";
 
 /// The beginnings of serde's messages that name only parts of the program's type.
-const HARMLESS: [&str; 3] = [
-    "missing field `",
-    "duplicate field `",
-    "data did not match any variant of untagged enum ",
-];
+const HARMLESS: [&str; 3] = ["missing field `", "duplicate field `", NO_VARIANT_FITS];
 
 /// The beginnings of serde's messages that go on with what was found, and then what was expected.
 const KINDS: [&str; 4] = [
@@ -42,12 +41,14 @@ impl Delivery {
     /// decompress. If the body is not UTF-8, the error names its `content_encoding`, such as gzip.
     ///
     /// The error has the kind of the mistake, its position and what was expected, but nothing of
-    /// the body, so it is safe to log. For that reason it leaves out the text of an error from your
-    /// own `Deserialize`. To see all, pass [`body`](Self::body) to `serde_json::from_slice`.
+    /// the body, so it is safe to log. For that reason it leaves out each text that your own
+    /// `Deserialize` gives to `Error::custom`, as `try_from` does. It keeps what your type says
+    /// that it expects, so put no value there. To see all, pass [`body`](Self::body) to
+    /// `serde_json::from_slice`.
     pub fn json<'a, T: serde::Deserialize<'a>>(&'a self) -> Result<T, Error> {
         let body = self.body();
         let json = body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(body);
-        serde_json::from_slice(json).map_err(|error| match error.is_data() {
+        decode(json).map_err(|error| match error.is_data() {
             true => without_body(&error),
             // These errors have fixed texts.
             false => self.name_encoding(error),
@@ -73,6 +74,15 @@ impl Delivery {
     }
 }
 
+/// Like `serde_json::from_slice`, but the text of each error has one of serde's own forms.
+fn decode<'a, T: serde::Deserialize<'a>>(json: &'a [u8]) -> Result<T, Error> {
+    let mut deserializer = serde_json::Deserializer::from_slice(json);
+    let value = T::deserialize(Discreet(&mut deserializer));
+    let value = value.map_err(|DiscreetError(error)| error)?;
+    deserializer.end()?;
+    Ok(value)
+}
+
 /// serde_json keeps only the text of such an error, and reads the position from the end of a text.
 fn without_body(error: &Error) -> Error {
     let position = match error.line() {
@@ -81,9 +91,7 @@ fn without_body(error: &Error) -> Error {
     };
     let text = error.to_string();
     let message = safe_parts(text.strip_suffix(&position).unwrap_or(&text));
-    let message = message
-        .as_deref()
-        .unwrap_or("the JSON does not fit the type");
+    let message = message.as_deref().unwrap_or(DOES_NOT_FIT);
     Error::custom(format_args!("{message}{position}"))
 }
 

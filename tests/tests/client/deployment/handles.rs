@@ -85,6 +85,32 @@ fn json_may_have_a_byte_order_mark() {
 }
 
 #[test]
+fn json_decodes_what_serde_json_does() {
+    #[derive(Debug, PartialEq, serde::Deserialize)]
+    struct Order<'a> {
+        item: &'a str,
+        id: u128,
+        change: i128,
+        #[serde(borrow)]
+        bytes: &'a [u8],
+        sizes: std::collections::BTreeMap<u8, (f32, char, ())>,
+        state: Result<Option<bool>, String>,
+        rest: serde_json::Value,
+    }
+    let body = r#"{"item":"tea","id":18446744073709551616,"change":-18446744073709551616,
+        "bytes":"ab","sizes":{"1":[0.5,"x",null]},"state":{"Ok":true},"ignored":[{}],
+        "rest":[null,-1,1.5,"\n",{"a":false}]}"#;
+    let expected: Order<'_> = serde_json::from_str(body).unwrap();
+    assert_eq!(
+        built(Message::new(body)).json::<Order<'_>>().unwrap(),
+        expected
+    );
+
+    let trailing = built(Message::new("1 2")).json::<u8>().unwrap_err();
+    assert!(trailing.is_syntax(), "{trailing}");
+}
+
+#[test]
 fn the_error_of_json_has_nothing_of_the_body() {
     #[derive(Debug, serde::Deserialize)]
     #[serde(deny_unknown_fields)]
@@ -95,6 +121,22 @@ fn the_error_of_json_has_nothing_of_the_body() {
         never: Option<Never>,
         pair: Option<(u8, u8)>,
         uri: Option<Checked>,
+        nested: Option<Vec<Nested>>,
+        either: Option<Either>,
+    }
+    #[derive(Debug, serde::Deserialize)]
+    #[expect(dead_code, reason = "only its errors count")]
+    enum Nested {
+        Newtype(Checked),
+        Tuple(u8, Checked),
+        Struct {
+            keys: std::collections::BTreeMap<Checked, u8>,
+        },
+    }
+    #[derive(Debug, serde::Deserialize)]
+    #[serde(untagged)]
+    enum Either {
+        Nothing,
     }
     #[derive(Debug, serde::Deserialize)]
     enum Method {
@@ -102,14 +144,14 @@ fn the_error_of_json_has_nothing_of_the_body() {
     }
     #[derive(Debug, serde::Deserialize)]
     enum Never {}
-    #[derive(Debug, serde::Deserialize)]
+    #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, serde::Deserialize)]
     #[serde(try_from = "String")]
     struct Checked;
     impl TryFrom<String> for Checked {
         type Error = String;
 
         fn try_from(text: String) -> Result<Self, String> {
-            Err(format!("bad text {text}"))
+            Err(text)
         }
     }
 
@@ -141,6 +183,35 @@ fn the_error_of_json_has_nothing_of_the_body() {
         (
             r#"{"uri":"a, expected 4111"}"#,
             "the JSON does not fit the type",
+        ),
+        (
+            r#"{"uri":"invalid length, expected 16 digits, got 4111"}"#,
+            "the JSON does not fit the type",
+        ),
+        (
+            r#"{"uri":"invalid length 4, expected 4111"}"#,
+            "the JSON does not fit the type",
+        ),
+        (
+            r#"{"uri":"missing field `4111`"}"#,
+            "the JSON does not fit the type",
+        ),
+        (
+            r#"{"nested":[{"Newtype":"missing field `4111`"}]}"#,
+            "the JSON does not fit the type",
+        ),
+        (
+            r#"{"nested":[{"Tuple":[1,"missing field `4111`"]}]}"#,
+            "the JSON does not fit the type",
+        ),
+        (
+            r#"{"nested":[{"Struct":{"keys":{"missing field `4111`":1}}}]}"#,
+            "the JSON does not fit the type",
+        ),
+        (r#"{"either":4111}"#, "data did not match any variant"),
+        (
+            r#"{"uri":"data did not match any variant of untagged enum 4111"}"#,
+            "data did not match any variant",
         ),
         ("{}", "missing field `card`"),
         (r#"{"card":1,"card":4111}"#, "duplicate field `card`"),
