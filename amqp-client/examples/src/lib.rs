@@ -12,6 +12,22 @@ pub fn answer_version() {
     }
 }
 
+/// Ends the program if an argument has a URL in it, as in `parked AMQP_URL=amqp://..`. An error or
+/// a message would otherwise get the password.
+pub fn refuse_urls() {
+    let has_url = |argument: std::ffi::OsString| {
+        let text = argument.to_string_lossy().to_ascii_lowercase();
+        // A message id may be a URL of another kind, but has no login.
+        text.split_once("://").is_some_and(|(scheme, rest)| {
+            scheme.ends_with("amqp") || scheme.ends_with("amqps") || rest.contains('@')
+        })
+    };
+    if std::env::args_os().skip(1).any(has_url) {
+        eprintln!("usage: no argument is a URL, so set AMQP_URL before the name of the program");
+        std::process::exit(1);
+    }
+}
+
 /// Marks a step at which a test can kill the program. If the environment variable `STOP_AT` names this step, the
 /// program prints the name and blocks until it is killed.
 pub fn step(name: &str) {

@@ -257,11 +257,20 @@ id="two\u{1b}" key="jobs" error="no\n" body="tea\u{1b}"
         assert_eq!(lengths(), left);
     }
 
-    let mut misplaced = Command::new(env!("CARGO_BIN_EXE_parked"));
-    misplaced
-        .env("AMQP_URL", broker.url())
-        .args(["jobs", "--from", "amqp://app:xyzzy@127.0.0.1"]);
-    assert!(misplaced.output().unwrap().stderr.starts_with(b"usage"));
+    for arguments in [
+        &["jobs", "--from", "amqp://app:xyzzy@127.0.0.1"][..],
+        &["AMQP_URL=amqp://app:xyzzy@127.0.0.1"],
+        &["jobs", "--replay", "AMQPS://127.0.0.1?password=xyzzy"],
+        &["rabbitmq://app:xyzzy@127.0.0.1"],
+    ] {
+        let mut misplaced = Command::new(env!("CARGO_BIN_EXE_parked"));
+        misplaced.env("AMQP_URL", broker.url()).args(arguments);
+        let said = String::from_utf8(misplaced.output().unwrap().stderr).unwrap();
+        assert!(
+            said.starts_with("usage") && !said.contains("xyzzy"),
+            "{said}"
+        );
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -51,7 +51,11 @@ struct Options {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     // The usual errors quote an argument, and a URI may have a password.
-    let has_uri = std::env::args_os().any(|argument| argument.to_string_lossy().contains("://"));
+    let has_uri = std::env::args_os().skip(1).any(|argument| {
+        let text = argument.to_string_lossy();
+        let after_colon = text.split_once(':').map_or("", |(_, rest)| rest);
+        text.contains("://") || after_colon.contains('@')
+    });
     let done = match Options::try_parse() {
         Ok(options) => run(options).await,
         Err(error) if has_uri => Err(error.into()),

@@ -144,7 +144,11 @@ async fn passes_the_must_checks_of_its_features() {
 #[tokio::test]
 async fn a_misplaced_uri_is_not_shown() {
     const URI: &str = "amqp://app:xyzzy@127.0.0.1";
-    for arguments in [["--listen", URI, "file"], ["--listen", "127.0.0.1:0", URI]] {
+    for arguments in [
+        ["--listen", URI, "file"],
+        ["--listen", "127.0.0.1:0", URI],
+        ["--listen", "app:xyzzy@127.0.0.1", "file"],
+    ] {
         let mut command = Command::new(env!("CARGO_BIN_EXE_durable-broker"));
         let output = command.args(arguments).output().await.expect("it starts");
         let said = String::from_utf8_lossy(&output.stderr);

@@ -9,7 +9,7 @@ mod temporary;
 use std::{error::Error, future::poll_fn, time::Duration};
 
 use amqp_client::ConnectOptions;
-use clap::Parser;
+use clap::{CommandFactory, Parser, error::ErrorKind};
 use tokio::net::{TcpListener, TcpStream};
 
 /// The code and the text with which the gateway closes a client's channel or connection.
@@ -34,7 +34,11 @@ struct Args {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let args = Args::parse();
+    let args = Args::try_parse().unwrap_or_else(|error| match error.kind() {
+        ErrorKind::DisplayHelp | ErrorKind::MissingRequiredArgument => error.exit(),
+        // The other errors quote an argument, which may be a URL with a password.
+        kind => Args::command().error(kind, kind).exit(),
+    });
     let options = ConnectOptions::try_from(&args.broker)?;
     if options.uses_tls() {
         return Err("this example has no TLS".into());

@@ -39,7 +39,7 @@ async fn main() -> ExitCode {
             // Cargo adds this flag.
             "--bench" => {}
             name if CASES.iter().any(|case| case.job.name() == name) => names.push(argument),
-            _ => return usage(&argument),
+            _ => return usage(),
         }
     }
 
@@ -60,10 +60,11 @@ async fn main() -> ExitCode {
     }
 }
 
-fn usage(argument: &str) -> ExitCode {
+/// Does not quote the argument, which may be a URL with a password.
+fn usage() -> ExitCode {
     let mut jobs: Vec<_> = CASES.iter().map(|case| case.job.name()).collect();
     jobs.dedup();
-    eprintln!("{argument:?} is neither --check nor a job. The jobs are:");
+    eprintln!("An argument is neither --check nor a job. The jobs are:");
     eprintln!("{}", jobs.join(" "));
     ExitCode::from(2)
 }

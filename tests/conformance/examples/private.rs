@@ -11,6 +11,13 @@ use clap::Parser as _;
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
+    // The errors below quote an argument, and a URL may have a password.
+    let is_url = |argument: &String| argument.contains("://") || argument.contains('@');
+    if arguments.iter().any(is_url) {
+        eprintln!("no argument is a URL, because this program starts its own nodes");
+        return ExitCode::from(2);
+    }
+
     let split = arguments.iter().position(|it| it == "--");
     let (versions, options) = arguments.split_at(split.unwrap_or(arguments.len()));
     let mut code = ExitCode::SUCCESS;

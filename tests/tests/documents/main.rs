@@ -424,6 +424,20 @@ fn scripts_and_documents_name_packages_targets_and_files_that_exist() {
     assert!(missing.is_empty(), "{}", missing.join("\n"));
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn scripts_do_not_show_a_misplaced_url() {
+    for script in ["test", "setup", "client-conformance", "fuzz", "mutants"] {
+        let mut command = Command::new(root().join("scripts").join(script));
+        command.arg("AMQP_URL=amqp://app:xyzzy@127.0.0.1:1");
+        let said = String::from_utf8(command.output().unwrap().stderr).unwrap();
+        assert!(
+            said.contains("is a URL") && !said.contains("xyzzy"),
+            "{script}: {said}"
+        );
+    }
+}
+
 #[test]
 fn comments_name_files_that_exist() {
     let repository = Repository::read();

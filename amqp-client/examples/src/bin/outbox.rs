@@ -36,6 +36,7 @@ const PARKING_TIME: Duration = Duration::from_secs(60);
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     amqp_examples::answer_version();
+    amqp_examples::refuse_urls();
     let mut database = open()?;
     for item in std::env::args().skip(1) {
         take_order(&mut database, &item)?;

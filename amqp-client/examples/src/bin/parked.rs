@@ -22,6 +22,7 @@ const LONGEST_BODY: usize = 60;
 #[tokio::main]
 async fn main() -> ExitCode {
     amqp_examples::answer_version();
+    amqp_examples::refuse_urls();
     match run().await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -35,10 +36,6 @@ async fn run() -> Result<(), Error> {
     let url = std::env::var("AMQP_URL").map_err(|_| Error::other(USAGE))?;
     let arguments = Vec::from_iter(std::env::args().skip(1));
     let arguments = Vec::from_iter(arguments.iter().map(String::as_str));
-    // Errors name the queue, so a URL in its place would show its password.
-    if arguments.iter().any(|argument| is_url(argument)) {
-        return Err(Error::other(USAGE));
-    }
     let (queue, from, action) = match arguments[..] {
         [queue, "--from", from, ref action @ ..] => (queue, from.to_owned(), action),
         [queue, ref action @ ..] if !queue.starts_with("--") => {
@@ -57,10 +54,6 @@ async fn run() -> Result<(), Error> {
     let closed = client.close().await;
     writeln!(stdout(), "{}", output?).map_err(Error::other)?;
     closed
-}
-
-fn is_url(argument: &str) -> bool {
-    argument.starts_with("amqp://") || argument.starts_with("amqps://")
 }
 
 /// Prints nothing itself, because a slow reader would keep the messages from others.

@@ -74,6 +74,25 @@ async fn denied_transient_queues_end_the_connection_once() {
     with_pika("TransientQueues", "classic").await;
 }
 
+#[tokio::test]
+async fn a_misplaced_url_is_not_shown() {
+    const URL: &str = "amqp://app:xyzzy@127.0.0.1:1";
+    for arguments in [
+        &[URL, URL][..],
+        &[URL, "--message-max", URL],
+        &[URL, &format!("--shared-names={URL}")],
+        &[&format!("AMQP_URL={URL}")],
+    ] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_gateway"));
+        let output = command.args(arguments).output().await.unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            !output.status.success() && !said.contains("xyzzy"),
+            "{said}"
+        );
+    }
+}
+
 #[test]
 fn the_program_has_at_most_600_lines() {
     let files = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("src")).unwrap();
