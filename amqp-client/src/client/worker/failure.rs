@@ -54,7 +54,7 @@ impl HandlerError {
     ///
     /// **Do not return this for a failure that depends on the message**, because one such message
     /// would hold up the worker for ever. The log has the id of the message that is repeated, or of
-    /// the first in its batch. A [`Server`](crate::client::Server) treats this error like any other.
+    /// the first in its batch. A [`Server`](crate::client::Server) treats it like any other error.
     pub fn unavailable(error: impl Into<BoxError>) -> Self {
         HandlerError {
             error: error.into(),

@@ -1,7 +1,7 @@
 //! Drops the texts of a program's own errors, which may quote the body.
 //!
 //! A finished `serde_json::Error` does not tell who has written its text. So the program's
-//! `Deserialize` gets an error type of ours, whose constructors tell serde's errors from the others.
+//! `Deserialize` gets an error type of ours, whose constructors tell serde's errors apart.
 //! Each part of serde's protocol is wrapped, to pass that type on to the nested values.
 
 use std::fmt::{self, Display};
