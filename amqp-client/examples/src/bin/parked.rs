@@ -56,16 +56,20 @@ async fn run() -> Result<(), Error> {
     closed
 }
 
-/// Prints nothing itself, because a slow reader would keep the messages from others.
+/// Prints nothing during the replay, because a slow reader would keep the messages from others.
 async fn list(client: &Client, from: &str, queue: &str) -> Result<String, Error> {
     let mut lines = Vec::new();
     let look = |message: &Delivery| {
         lines.push(describe(message));
         false
     };
-    client.replay(from, queue, look).await?;
-    lines.push(format!("{} in {from}", lines.len()));
-    Ok(lines.join("\n"))
+    let listed = client.replay(from, queue, look).await;
+
+    // A listing can fail at its end, for a message of which the broker takes no copy.
+    for line in &lines {
+        writeln!(stdout(), "{line}").map_err(Error::other)?;
+    }
+    listed.map(|_| format!("{} in {from}", lines.len()))
 }
 
 async fn replay(

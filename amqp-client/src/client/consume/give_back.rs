@@ -253,7 +253,8 @@ pub(super) fn report(shared: &ConsumeState, source: &Source, count: u64, limit: 
             queue = %OneLine(source.queue()),
             delivery_count = count,
             "unread messages went back to a quorum queue, which removes them at its delivery limit: \
-             use a lower prefetch, or Client::get"
+             look for a message that crashes the process, or for what interrupts the consumer, or \
+             use a lower prefetch"
         );
     }
     report_if_dropped(shared, source, count, None, limit);
