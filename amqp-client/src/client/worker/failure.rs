@@ -123,6 +123,14 @@ impl Failed {
         Failed::plain(Failure::Timeout, text)
     }
 
+    /// For a result of the handler that cannot be published.
+    pub(super) fn of_result(text: String, blame: Blame) -> Self {
+        Failed {
+            blame,
+            ..Failed::plain(Failure::Error, text)
+        }
+    }
+
     fn plain(kind: Failure, text: String) -> Self {
         Failed {
             kind,

@@ -81,9 +81,9 @@ struct NextProbe {
 }
 
 /// What has become of a call.
-pub(super) enum Called {
-    AtOnce(Result<(), Failed>),
-    AfterOutage(Result<(), Failed>),
+pub(super) enum Called<T> {
+    AtOnce(Result<T, Failed>),
+    AfterOutage(Result<T, Failed>),
     /// The messages are settled, or the broker has taken them back.
     Gone,
     /// The worker has stopped during an outage with this error.
@@ -103,11 +103,11 @@ impl Outage {
     }
 
     /// Makes the call for some messages, as often as it takes to get a result that is theirs.
-    pub(super) async fn call<F: Future<Output = Result<(), Failed>>>(
+    pub(super) async fn call<T, F: Future<Output = Result<T, Failed>>>(
         &self,
         messages: &[impl AsRef<Delivery>],
         call: impl Fn() -> F,
-    ) -> Called {
+    ) -> Called<T> {
         if self.ongoing.lock().is_none()
             && let Some(result) = self.unless_unavailable(messages, call().await)
         {
@@ -117,11 +117,11 @@ impl Outage {
         Box::pin(self.wait_out(messages, call)).await
     }
 
-    async fn wait_out<F: Future<Output = Result<(), Failed>>>(
+    async fn wait_out<T, F: Future<Output = Result<T, Failed>>>(
         &self,
         messages: &[impl AsRef<Delivery>],
         call: impl Fn() -> F,
-    ) -> Called {
+    ) -> Called<T> {
         let can_probe = || {
             messages
                 .iter()
@@ -179,11 +179,11 @@ impl Outage {
 
     /// Takes the result of a call that is no probe. It may have begun before the outage, so its
     /// success ends none.
-    fn unless_unavailable(
+    fn unless_unavailable<T>(
         &self,
         messages: &[impl AsRef<Delivery>],
-        result: Result<(), Failed>,
-    ) -> Option<Result<(), Failed>> {
+        result: Result<T, Failed>,
+    ) -> Option<Result<T, Failed>> {
         match result {
             Err(failed) if failed.blame == Blame::Outage => {
                 self.begin(failed, CallName::of(messages));

@@ -98,6 +98,15 @@ impl Reports {
         self.client.report_loss(&self.queue, None);
     }
 
+    pub(super) fn lost_results(&self, delivery: &Delivery) {
+        tracing::error!(
+            queue = ?self.queue,
+            message_id = delivery.message_id().map(debug),
+            "the worker stops without a confirm for the results of a message that its handler has acked"
+        );
+        self.client.report_loss(&self.queue, None);
+    }
+
     /// This is no warning, because the handler has reported no failure.
     #[cold]
     pub(super) fn rejected_by_handler(&self, delivery: &Delivery) {

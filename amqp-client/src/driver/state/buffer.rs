@@ -1,8 +1,8 @@
 //! Buffers the deliveries of one consumer until the program reads them.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
 use crate::mutex::{Mutex, MutexGuard};
 use crate::proto::Delivery;
@@ -47,6 +47,26 @@ impl DeliveryBatch {
     /// Whether the server may have requeued the deliveries, with the end of the channel or before a cancel.
     pub(crate) fn revoked(&self) -> &AtomicBool {
         &self.0.revoked
+    }
+
+    pub(crate) fn revocation(&self) -> Revocation {
+        Revocation(Arc::downgrade(&self.0))
+    }
+}
+
+/// Reads [`DeliveryBatch::revoked`] without a lock, and keeps neither the consumer nor its deliveries.
+#[derive(Clone)]
+pub(crate) struct Revocation(Weak<Taken>);
+
+impl Revocation {
+    /// A consumer that is gone counts as revoked.
+    pub(crate) fn has_happened(&self) -> bool {
+        let taken = self.0.upgrade();
+        taken.is_none_or(|taken| taken.revoked.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn is_of(&self, batch: &DeliveryBatch) -> bool {
+        std::ptr::eq(self.0.as_ptr(), Arc::as_ptr(&batch.0))
     }
 }
 
