@@ -99,6 +99,9 @@ const PUBLISHERS: [(&str, &str, f64, f64); 6] = [
     ("the same, ordered batches", "--batch --ordered", 1.18, 0.15),
 ];
 
+/// Results must cost no more than a handler's own publish. The counts vary by so much.
+const RESULTS_MARGIN: f64 = 1.02;
+
 /// The cost of a message.
 struct Cost {
     /// Messages in a second.
@@ -160,6 +163,7 @@ fn messages(options: &Options, counter: CallCounter) -> Result<bool, Failure> {
         within_limits &= print("consume", *ack_every, &cost, Some(limits));
     }
     within_limits &= publisher(options, counter)?;
+    within_limits &= results(options, counter)?;
     println!();
     if !within_limits {
         println!("over its limit: marked with `!`");
@@ -203,6 +207,27 @@ fn publisher(options: &Options, counter: CallCounter) -> Result<bool, Failure> {
         print("the same, through a sink", ack_every, &cost, None);
     }
     Ok(within_limits)
+}
+
+/// Prints the cost of a worker whose handler returns a message, besides one whose handler publishes
+/// it. Returns whether the first is within its limits.
+fn results(options: &Options, counter: CallCounter) -> Result<bool, Failure> {
+    let broker = start_broker(1)?;
+    let mut worker = Load {
+        program: env!("CARGO_BIN_EXE_load-publisher").into(),
+        ..load(Work::Worker, &broker, options)
+    };
+    let by_itself = measure(&worker, options, counter)?;
+    print("a worker whose handler publishes", 1, &by_itself, None);
+
+    worker.args.push("--results".into());
+    let limits = Limits {
+        allocations: by_itself.allocations + 0.05,
+        system_calls: ACKS[0].1.system_calls,
+        instructions: RESULTS_MARGIN * by_itself.instructions,
+    };
+    let cost = measure(&worker, options, counter)?;
+    Ok(print("the same with results", 1, &cost, Some(&limits)))
 }
 
 /// Prints how many publishes the null broker accepts. That is a time, so no check depends on it.

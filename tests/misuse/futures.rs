@@ -72,6 +72,7 @@ fn of_a_client(client: &Client) {
     send_and_sync(client.flush());
     send_and_sync(client.close());
     send(any::<Worker>().run(|_| ready(Ok::<_, Error>(())), ready(())));
+    send(any::<Worker>().run_with_results(|_| ready(Ok::<_, Error>(None)), ready(())));
     send_and_sync(any::<Server>().run(|_| ready(Ok::<Message, Error>(any())), ready(())));
     send(any::<&Requester>().request("queue", any()));
     send(any::<&Publisher>().publish("", "queue", any()));

@@ -6,6 +6,7 @@ pub mod amqprs;
 #[cfg(feature = "service")]
 pub mod client;
 mod failure;
+pub mod follow_ups;
 mod messages;
 mod meter;
 mod options;

@@ -84,6 +84,10 @@ pub struct Options {
     /// Publish through `Publisher::sink`. Only for `load-publisher`.
     #[arg(long)]
     pub sink: bool,
+    /// Let the handler of a worker return its message, in place of publishing it. Only for
+    /// `load-publisher`.
+    #[arg(long)]
+    pub results: bool,
     /// Run as the body of `#[tokio::main]` does, with a `tracing` subscriber at INFO, instead of on one thread.
     #[cfg(feature = "service")]
     #[arg(long)]

@@ -16,11 +16,14 @@ use super::messages::Messages;
 use super::{Failure, Meter, Options, Work};
 use crate::workload::{CONFIRM_TIMEOUT, Kind};
 
-/// Publishes standard messages.
+/// Publishes standard messages, or those of a [worker](super::follow_ups).
 ///
 /// # Errors
 /// When anything fails.
-pub async fn run(options: &Options, meter: &Meter) -> Result<(), Failure> {
+pub async fn run(options: &'static Options, meter: &'static Meter) -> Result<(), Failure> {
+    if options.work == Work::Worker {
+        return super::follow_ups::run(options, meter).await;
+    }
     if options.work != Work::Confirmed || options.message != Kind::Standard {
         return options.not_done();
     }

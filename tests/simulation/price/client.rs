@@ -128,6 +128,44 @@ pub(super) async fn a_worker_handles_100_jobs(stage: Stage, existing: &[&str]) -
     stage.expect("jobs", 0)
 }
 
+/// Who publishes the message that follows on a job.
+pub(super) enum Sender {
+    Handler,
+    Worker,
+}
+
+pub(super) async fn pass_100_jobs_on(stage: Stage, sender: Sender) -> Result {
+    stage.fill("jobs", 100);
+    stage.fill("results", 0);
+    let client = stage.client().await?;
+    let handled = Arc::new(Semaphore::new(0));
+    let all_handled = handled.clone().acquire_many_owned(100);
+    let stop = async { drop(all_handled.await) };
+    let result = move || {
+        handled.add_permits(1);
+        Publication::new("", "results", Message::new("done")).unwrap()
+    };
+
+    let worker = client.worker("jobs").concurrency(20).dead_letter_failures();
+    match sender {
+        Sender::Handler => {
+            let publisher = client.publisher();
+            let handle = move |_| {
+                let publisher = publisher.clone();
+                let result = result();
+                async move { publisher.publish_again(result).await.map(drop) }
+            };
+            worker.run(handle, stop).await?;
+        }
+        Sender::Worker => {
+            let handle = move |_| ready(Ok::<_, !>([result()]));
+            worker.run_with_results(handle, stop).await?;
+        }
+    }
+    client.close().await?;
+    stage.expect("results", 100)
+}
+
 pub(super) async fn close_after_100_acks(stage: Stage, queue: QueueDeclare) -> Result {
     let client = stage.client().await?;
     client.declare(only(queue)).await?;

@@ -5,7 +5,7 @@
 
 use amqp_client::QueueType::{Classic, Quorum};
 
-use super::client::{jobs, results, shop};
+use super::client::{Sender, jobs, results, shop};
 use super::row::Row;
 use super::{client, connection};
 
@@ -138,6 +138,21 @@ pub(super) fn rows() -> Vec<Row> {
             .sends("2 channel.open, 6 queue.declare, 2 exchange.declare, 2 queue.bind")
             .sends("2 channel.close-ok, 100 basic.ack")
             .peak_channels(3),
+        row!(client::pass_100_jobs_on, Sender::Handler)
+            .round_trips(SUBSCRIBE + OPEN + 5 * CONFIRM + 4 * DELIVER + UNSUBSCRIBE)
+            .sends(CONSUMER)
+            .sends(PUBLISHER)
+            .sends("100 basic.publish, 100 basic.ack")
+            .peak_channels(2),
+        // Results take the second connection, as the handler's would with `separate_connections`.
+        row!(client::pass_100_jobs_on, Sender::Worker)
+            .round_trips(SUBSCRIBE + OPEN + 5 * CONFIRM + 4 * DELIVER + UNSUBSCRIBE)
+            .round_trips(CONNECT)
+            .sends("connection.start-ok, connection.tune-ok, connection.open, connection.close")
+            .sends(CONSUMER)
+            .sends(PUBLISHER)
+            .sends("100 basic.publish, 100 basic.ack")
+            .peak_channels(2),
         row!(client::read_300_from_a_stream)
             .round_trips(DECLARE + CONSUME + 2 * DELIVER + CANCEL)
             .sends(QUEUE)

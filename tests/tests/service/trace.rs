@@ -82,6 +82,30 @@ async fn the_trace_goes_on_if_spans_below_info_are_off() {
     assert_eq!(traces.len(), 1, "{:?}", names(&spans));
 }
 
+#[tokio::test]
+async fn a_result_continues_the_trace_of_its_delivery() {
+    let _guard = record(&InMemorySpanExporter::default(), LevelFilter::INFO);
+    let (broker, client) = stage().await;
+    let next = broker.queue("next");
+    next.declare();
+    // The first attempt fails.
+    let _nack = broker.on_publish("next").nack().once();
+    let trace = "0af7651916cd43dd8448eb211c80319c";
+    let order = message("tea").header("traceparent", format!("00-{trace}-b7ad6b7169203331-01"));
+    client.publisher().publish("", "work", order).await.unwrap();
+
+    let results = [(); 2].map(|()| Publication::new("", "next", message("bill")).unwrap());
+    let handle = move |_| std::future::ready(Ok::<_, &str>(results.clone()));
+    let stop = async { drop(next.wait_for(2).await) };
+    let run = client.worker("work").run_with_results(handle, stop);
+    soon("the worker", run).await.unwrap();
+    assert_eq!(next.ready(), 2);
+    for result in next.messages() {
+        let headers = result.headers();
+        assert!(headers.get_str("traceparent").unwrap().contains(trace));
+    }
+}
+
 /// The program may publish it again in another trace.
 #[tokio::test]
 async fn a_batch_gives_a_message_back_without_a_trace() {

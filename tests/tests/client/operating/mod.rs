@@ -4,5 +4,6 @@ mod listings;
 mod outages;
 mod replays;
 mod reports;
+mod results;
 mod safe_queues;
 mod uncopyable;
