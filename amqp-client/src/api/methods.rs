@@ -517,6 +517,11 @@ impl<M> Channel<M> {
         matches!(self.core.with(|view| Ok(view.is_at_rest())), Ok(true))
     }
 
+    /// Whether a message has begun to arrive, and is not complete yet.
+    pub(crate) fn is_receiving(&self) -> bool {
+        matches!(self.core.with(|view| Ok(view.is_receiving())), Ok(true))
+    }
+
     /// Whether the channel is at rest, and all its settlements are in effect.
     pub(crate) fn is_finished(&self) -> bool {
         matches!(self.core.with(|view| Ok(view.is_finished())), Ok(true))

@@ -75,7 +75,8 @@ pub enum NotReady {
     /// unsettled, or that are [too large](crate::error::MessageTooLarge), fill its prefetch limit.
     Stalled(ShortStr<'static>),
     /// The handler of a worker is [unavailable](crate::client::HandlerError::unavailable), a worker
-    /// holds a failed message that no queue takes, or a server may not reply. The text says why.
+    /// holds a failed message that no queue takes or waits to publish a result, or a server may not
+    /// reply. The text says why.
     Handling(String),
     /// The client is connected, but the broker has just cost it a connection by violating the protocol, and may do so
     /// again. The text names the violation. The report ends after ten seconds without another one.

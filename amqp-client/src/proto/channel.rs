@@ -219,6 +219,10 @@ impl<P: PublishData> Channel<P> {
         self.is_open() && !self.has_request() && self.unsettled.len() == 0
     }
 
+    pub(super) fn is_receiving(&self) -> bool {
+        !self.incoming.is_idle()
+    }
+
     /// Returns the error for a call on a channel that is not open.
     #[cold]
     pub(super) fn not_open_error(&self) -> UsageError {

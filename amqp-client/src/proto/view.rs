@@ -206,6 +206,11 @@ impl<P: PublishData> ChannelView<'_, P> {
         self.channel.is_at_rest()
     }
 
+    /// Whether a message has begun to arrive, and is not complete yet.
+    pub(crate) fn is_receiving(&self) -> bool {
+        self.channel.is_receiving()
+    }
+
     /// Whether the channel is at rest, and all its settlements are in effect.
     pub(crate) fn is_finished(&self) -> bool {
         self.channel.is_finished(self.shared)

@@ -6,6 +6,7 @@ use amqp_client::QueueType::{Classic, Quorum};
 use amqp_client::codec::MethodId;
 use amqp_client::prelude::*;
 use amqp_client::proto;
+use amqp_tests::proxy::{Faults, Plan};
 
 use crate::consuming::queue::{Queue, Stage, number, sorted};
 use crate::support::*;
@@ -120,4 +121,46 @@ async fn newcomers_with_a_priority_keep_no_message_from_its_turn(stage: Stage) {
         assert_eq!(sorted(old.collect()), Vec::from_iter(0..100));
         assert_eq!(sorted(dead.rest().await), Vec::from_iter(0..110));
     }
+}
+
+/// The queue ignores the priorities, so the replay meets them only after it has moved others.
+#[tokio::test]
+async fn a_replay_moves_no_message_twice() {
+    let stage = Stage::in_memory(amqp_tests::Version::V4_3).await;
+    let dead = Queue::new(stage, Classic).await;
+    dead.fill(0..50).await;
+    for number in 50..100 {
+        let message = Message::new(number.to_string()).priority(5);
+        dead.publish("", &dead.name, message).await;
+    }
+    let client = dead.client().await;
+    let seen = replay(&client, &dead, &dead, |_| true).await;
+    assert_eq!(seen, Vec::from_iter(0..100));
+}
+
+/// Each large message takes longer than the silence after which a consumer is thought to be done.
+#[tokio::test]
+async fn a_listing_waits_for_large_messages_on_a_slow_link() {
+    let stage = Stage::in_memory(amqp_tests::Version::V4_3).await;
+    let dead = Queue::new(stage, Quorum).await;
+    dead.fill(0..300).await;
+    for number in 300..303 {
+        let large = Message::new(format!("{}{number}", "0".repeat(900_000)));
+        dead.publish("", &dead.name, large).await;
+    }
+    dead.proxy.plan_every(|_| Plan {
+        to_client: Faults::default().throttle(750_000),
+        ..Plan::default()
+    });
+    let client = dead.client_that_knows().await;
+    let seen = replay(&client, &dead, &dead, |_| false).await;
+    assert_eq!(seen, Vec::from_iter(0..303));
+
+    // A get would wait behind all of them, which can take longer than its deadline.
+    let frames = dead.proxy.link(0).await.to_server().frames();
+    let methods = Vec::from_iter(frames.iter().filter_map(|frame| frame.method));
+    let consumes = methods
+        .iter()
+        .position(|method| *method == MethodId::BASIC_CONSUME);
+    assert!(!methods[consumes.unwrap()..].contains(&MethodId::BASIC_GET));
 }

@@ -163,6 +163,19 @@ async fn a_look_drops_no_dead_letter_under_a_limit_of_zero(stage: Stage) {
     for _ in 0..3 {
         assert_eq!(look(&dead, &client).await, Vec::from_iter(0..5));
     }
+    assert_eq!(client.metrics().losses, 0);
+}
+
+#[tokio::test]
+async fn a_look_copies_no_rejected_message_under_a_higher_limit() {
+    let stage = Stage::in_memory(amqp_tests::Version::V4_3).await;
+    let dead = Queue::new(stage, Quorum).await;
+    dead_letter(stage, &dead, vec![Message::new("7"); 5], 1).await;
+    let client = dead.client().await;
+    for _ in 0..2 {
+        assert_eq!(look(&dead, &client).await, [7; 5]);
+    }
+    assert_eq!(client.metrics().published.confirmed, 0);
 }
 
 async fn looks_at_a_full_queue_drop_no_message(stage: Stage) {
@@ -184,10 +197,9 @@ async fn a_look_pushes_no_dead_letter_over_a_limit_in_bytes(stage: Stage) {
         let dead = Queue::with(stage, Quorum, |queue| queue.max_length_bytes(4000)).await;
         let message = |number: u32| Message::new(format!("{number:0300}"));
         dead_letter(stage, &dead, (0..9).map(message).collect(), failures).await;
-        // Since RabbitMQ 4.3, even one failure calls for a copy, unless the limit is stated.
-        let client = match failures == 1 && stage.version != amqp_tests::Version::V4_3 {
-            true => dead.client().await,
-            false => dead.client_that_knows().await,
+        let client = match failures {
+            1 => dead.client().await,
+            _ => dead.client_that_knows().await,
         };
         for _ in 0..3 {
             assert_eq!(look(&dead, &client).await, Vec::from_iter(0..9));

@@ -128,9 +128,20 @@ impl DeliveryLimit {
     fn may_drop_after_look(&self, count: u64) -> bool {
         let drops_head =
             self.facts.max_length_bytes.is_some() && self.facts.rejects_publish != Fact::Yes;
-        let is_over_limit =
-            count.saturating_add(self.broker.counts_requeues.into()) > self.or_default();
-        self.is_possible() && (is_over_limit || count > 0 && !drops_head)
+        let limit = match drops_head {
+            true => self.or_default(),
+            false => self.or_default().min(1),
+        };
+        self.is_possible() && count.saturating_add(self.broker.counts_requeues.into()) > limit
+    }
+
+    /// Whether a look requeues this message, although a limit of 0 from a policy would drop it. Since
+    /// RabbitMQ 4.3, that is each dead letter that was rejected once.
+    pub(in crate::client) fn look_needs_limit_above_zero(&self, message: Returning) -> bool {
+        self.is_possible()
+            && !self.broker.counts_requeues
+            && message.is_new_dead_letter
+            && self.way(Occasion::Look, message) == Way::Requeue
     }
 }
 

@@ -53,13 +53,14 @@ impl BatchConsumer {
     }
 
     /// Waits for messages while they keep coming. Returns whether the prefetch limit is full.
-    pub(super) async fn fill(&self) -> bool {
+    pub(super) async fn fill(&self, channel: &Channel) -> bool {
         loop {
             let before = self.consumer.unread().count;
             match timeout(SILENCE, self.consumer.wait_for_unread(self.size)).await {
                 Ok(filled) => return filled.is_ok(),
-                Err(_) if self.consumer.unread().count == before => return false,
-                Err(_) => {}
+                // On a slow link, one message can take longer.
+                Err(_) if channel.is_receiving() || self.consumer.unread().count > before => {}
+                Err(_) => return false,
             }
         }
     }

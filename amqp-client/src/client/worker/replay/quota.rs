@@ -35,11 +35,6 @@ impl Quota {
         self.has_seen_priority |= priority.is_some();
     }
 
-    /// Whether the replay may come to messages that it has moved, and that have failed again.
-    pub(super) fn is_extended(&self) -> bool {
-        self.overtakers > 0
-    }
-
     /// How many messages the replay takes after `done` others.
     pub(super) fn left(&self, done: u64) -> u64 {
         let Some(length) = self.length else {

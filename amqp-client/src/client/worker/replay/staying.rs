@@ -12,6 +12,7 @@ use amqp_codec::{ShortStr, Value};
 use tokio::time::timeout;
 
 use super::ROUND_BYTES;
+use super::supply::Supply;
 use crate::api::{self, Acker};
 use crate::client::consume::delivery_limit::{DeliveryLimit, Occasion, Way};
 use crate::client::consume::entrance::Entrance;
@@ -19,17 +20,18 @@ use crate::client::consume::saved_copy::SavedCopy;
 use crate::client::consume::state::ConsumeState;
 use crate::client::publish::failure::{FailureReason, PublishFailure};
 use crate::client::publish::publisher::Publisher;
+use crate::client::worker::bookkeeping::COPIED_BY;
 use crate::error::Error;
 use crate::proto;
-
-/// The number of the replay that has made a copy, which may come to that replay again.
-pub(super) const COPIED_BY: &str = "x-copied-by";
 
 /// How long the broker may take to confirm the copies. It is short, because a requeue remains.
 const COPY_DEADLINE: Duration = Duration::from_secs(5);
 const COPY_ATTEMPTS: u32 = 2;
 /// The most messages that wait for room.
 const REFUSED_MAX: usize = 4096;
+
+/// A busy channel holds a requeue back, so that the first get can overtake it.
+const GETS_FOR_REQUEUED: usize = 2;
 
 /// How the copies reach their queue.
 enum Route {
@@ -69,6 +71,7 @@ pub(super) struct Staying<'a> {
     publisher: Publisher,
     queue: ShortStr<'static>,
     limit: DeliveryLimit,
+    has_tried_limit: bool,
     replay: i32,
     /// The messages that still need a copy, oldest first.
     uncopied: Vec<api::Delivery>,
@@ -97,6 +100,7 @@ impl<'a> Staying<'a> {
             publisher: publisher.deadline(COPY_DEADLINE).attempts(COPY_ATTEMPTS),
             queue,
             limit,
+            has_tried_limit: false,
             replay,
             uncopied: Vec::new(),
             refused: 0,
@@ -106,6 +110,44 @@ impl<'a> Staying<'a> {
             held: 0,
             uncopyable: Uncopyable::default(),
         }
+    }
+
+    /// Finds out whether the queue has a delivery limit of 0, before one of `messages` depends on it.
+    ///
+    /// To copy all rejected messages instead would push many out of a queue with a limit in bytes,
+    /// which looks the same. So one is requeued. If it does not come again, it gets its copy too.
+    pub(super) async fn try_limit(
+        &mut self,
+        messages: &mut [api::Delivery],
+        supply: &mut Supply<'_>,
+    ) -> Result<(), Error> {
+        let limit = self.limit;
+        let is_in_doubt =
+            |message: &api::Delivery| limit.look_needs_limit_above_zero((&**message).into());
+        if self.has_tried_limit {
+            return Ok(());
+        }
+        let Some(message) = messages.iter_mut().find(|message| is_in_doubt(message)) else {
+            return Ok(());
+        };
+
+        self.has_tried_limit = true;
+        supply.receive_all().await?;
+        message.requeue()?;
+        for _ in 0..GETS_FOR_REQUEUED {
+            let is_same = |other: &api::Delivery| {
+                other.redelivered()
+                    && !is_in_doubt(other)
+                    && other.message_id() == message.message_id()
+                    && other.body() == message.body()
+            };
+            if let Some(again) = supply.get_if(is_same).await? {
+                *message = again;
+                return Ok(());
+            }
+        }
+        self.limit.facts.delivery_limit = Some(0);
+        Ok(())
     }
 
     /// Fails if the broker neither confirms nor refuses a copy. Its message is then held.
@@ -179,7 +221,7 @@ impl<'a> Staying<'a> {
             result = self.publish(&mut messages).await;
         }
         for (_, original) in messages {
-            self.hold(original);
+            self.hold_without_copy(original);
         }
         self.refused = self.uncopied.len();
         result
@@ -212,10 +254,7 @@ impl<'a> Staying<'a> {
                 }
                 Err(failure) if failure.reason.is_due_to_message() => {
                     self.uncopyable.note(&original, failure);
-                    if self.limit.way(Occasion::Unhandled, (&*original).into()) == Way::Copy {
-                        self.client.report_loss(&self.queue, None);
-                    }
-                    self.hold(original);
+                    self.hold_without_copy(original);
                 }
                 Err(failure) => {
                     messages.push((copy, original));
@@ -229,8 +268,15 @@ impl<'a> Staying<'a> {
     fn hold_uncopied(&mut self) {
         self.refused = 0;
         for message in std::mem::take(&mut self.uncopied) {
-            self.hold(message);
+            self.hold_without_copy(message);
         }
+    }
+
+    fn hold_without_copy(&mut self, message: api::Delivery) {
+        if self.limit.way(Occasion::Unhandled, (&*message).into()) == Way::Copy {
+            self.client.report_loss(&self.queue, None);
+        }
+        self.hold(message);
     }
 
     fn hold(&mut self, message: api::Delivery) {

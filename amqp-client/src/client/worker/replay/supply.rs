@@ -108,14 +108,34 @@ impl<'c> Supply<'c> {
     }
 
     /// Returns the messages that the replay has not taken. A requeue might drop one of them.
-    pub(super) async fn finish(mut self) -> Vec<Delivery> {
-        while !self.gets.is_empty() {
-            // After an error, the close of the channel puts the message back.
-            let fetched = self.receive().await;
-            self.reserve.extend(fetched.ok().flatten());
-        }
-        let all = self.arrived.into_iter().chain(self.reserve);
+    pub(super) async fn take_rest(&mut self) -> Vec<Delivery> {
+        // After an error, the close of the channel puts the message back.
+        while self.receive_all().await.is_err() {}
+        let all = self.arrived.drain(..).chain(self.reserve.drain(..));
         all.flatten().collect()
+    }
+
+    /// Gets the next message of the queue, out of turn. Keeps it for a later round unless `is_wanted`
+    /// accepts it.
+    pub(super) async fn get_if(
+        &mut self,
+        is_wanted: impl Fn(&Delivery) -> bool,
+    ) -> Result<Option<Delivery>, Error> {
+        self.send_gets(1).await;
+        match self.receive().await? {
+            Some(Ok(message)) if is_wanted(&message) => return Ok(Some(message)),
+            other => self.reserve.extend(other),
+        }
+        Ok(None)
+    }
+
+    /// Waits until no get is under way.
+    pub(super) async fn receive_all(&mut self) -> Result<(), Error> {
+        while !self.gets.is_empty() {
+            let fetched = self.receive().await?;
+            self.reserve.extend(fetched);
+        }
+        Ok(())
     }
 
     /// Asks for up to `count` messages. Leaves the reserve empty only if none is to come.
@@ -141,11 +161,11 @@ impl<'c> Supply<'c> {
         let consumer = BatchConsumer::start(self.channel, &self.queue, count).await?;
         self.remaining = self.remaining.saturating_sub(count.into());
         let mut last = None;
-        if !consumer.fill().await {
+        if !consumer.fill(self.channel).await {
             // The queue may only be slow. It answers a get after it has served the consumer.
             self.send_gets(1).await;
             last = self.receive().await?;
-            consumer.fill().await;
+            consumer.fill(self.channel).await;
         }
 
         for message in consumer.finish().await? {
