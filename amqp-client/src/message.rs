@@ -127,11 +127,6 @@ impl Message {
         }
     }
 
-    pub(crate) fn without_header(mut self, name: &str) -> Self {
-        self.properties.remove_header(name.as_bytes());
-        self
-    }
-
     pub(crate) fn without_expiration(mut self) -> Self {
         if self.properties.has(Property::Expiration) {
             let properties = Properties {
@@ -318,6 +313,16 @@ impl Message {
             }
             Ok(_) | Err(_) => self.mark_invalid(Property::Headers),
         }
+    }
+
+    /// Removes all headers with this name, if there are any.
+    ///
+    /// Use it on the copy of a delivery. For example, RabbitMQ before 4.0 reads the `x-death` of a
+    /// published message, and does not dead-letter the message to a queue in which it has expired.
+    #[must_use]
+    pub fn without_header(mut self, name: impl AsRef<[u8]>) -> Self {
+        self.properties.remove_header(name.as_ref());
+        self
     }
 
     /// The body.

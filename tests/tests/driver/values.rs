@@ -1,5 +1,6 @@
 //! The values that a program builds without a connection.
 
+use amqp_client::client::HandlerError;
 use amqp_client::error::{ErrorKind, UsageError};
 use amqp_client::proto::Settle;
 use amqp_client::{
@@ -54,6 +55,36 @@ fn a_delivery_lends_its_texts() -> Result<(), Error> {
     assert_eq!(Error::from(binary).kind(), ErrorKind::Decode);
     assert!(delivery.headers()?.is_empty());
     Ok(())
+}
+
+#[test]
+fn a_delivery_tells_its_type() -> Result<(), Error> {
+    let tea = || Message::new("tea").message_id("7");
+    let (typed, _) = Delivery::builder(tea().kind("order.placed")).build()?;
+    assert!(typed.kind().is_some_and(|kind| kind == "order.placed"));
+    let (untyped, _) = Delivery::builder(tea()).build()?;
+    assert_eq!(untyped.kind(), None);
+    Ok(())
+}
+
+#[test]
+fn a_message_loses_only_the_named_header() {
+    let tea = || Message::new("tea").header("cups", 2);
+    for message in [tea(), tea().header("milk", true)] {
+        let message = message.without_header("milk");
+        assert_eq!(message.properties(), tea().properties());
+    }
+}
+
+#[test]
+fn the_error_of_a_handler_tells_how_it_was_made() {
+    for (error, expected) in [
+        (HandlerError::from("no"), (false, false)),
+        (HandlerError::permanent("no"), (true, false)),
+        (HandlerError::unavailable("no"), (false, true)),
+    ] {
+        assert_eq!((error.is_permanent(), error.is_unavailable()), expected);
+    }
 }
 
 #[test]

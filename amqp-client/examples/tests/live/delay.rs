@@ -72,4 +72,30 @@ async fn keeps_its_messages(version: Version) {
         missing.retain(|number| [*number] != reminder.body());
         reminder.ack();
     }
+
+    delays_a_message_again(&client).await;
+}
+
+/// RabbitMQ 3.10 keeps a message whose `x-death` names the target, unless a consumer has rejected it.
+async fn delays_a_message_again(client: &Client) {
+    let topology = Topology::new().work_queue("calls");
+    let (topology, later) = topology.delay_queue("calls", Duration::from_millis(10));
+    client.declare(topology).await.unwrap();
+    let publisher = client.publisher();
+    let expiring = Message::new("tea").ttl(Duration::from_millis(1));
+    publisher.publish("", "calls", expiring).await.unwrap();
+    let mut dead = client.consume(Consume::new("calls.dead")).await.unwrap();
+    let dead_letter = soon("the dead letter", dead.next()).await.unwrap();
+    dead_letter.ack();
+
+    let mut calls = client.consume(Consume::new("calls")).await.unwrap();
+    let copy = Message::from(&dead_letter).without_header("x-death");
+    publisher.publish("", &later, copy).await.unwrap();
+    let call = soon("the delayed dead letter", calls.next()).await.unwrap();
+    call.ack();
+
+    // An `x-death` that names only the delay queue can stay.
+    let copy = Message::from(&call);
+    publisher.publish("", &later, copy).await.unwrap();
+    soon("the second delay", calls.next()).await.unwrap().ack();
 }

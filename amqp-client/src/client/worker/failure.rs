@@ -66,6 +66,11 @@ impl HandlerError {
     pub fn is_permanent(&self) -> bool {
         self.blame == Blame::Message
     }
+
+    /// Whether the error was made by [`unavailable`](Self::unavailable).
+    pub fn is_unavailable(&self) -> bool {
+        self.blame == Blame::Outage
+    }
 }
 
 impl<E: Into<BoxError>> From<E> for HandlerError {
