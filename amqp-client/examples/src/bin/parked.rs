@@ -1,23 +1,31 @@
-//! Lists the failed messages of a queue, or puts them back. `AMQP_URL` names the broker.
+//! Lists the failed messages of a queue, puts them back, or drops them.
+//! `AMQP_URL` names the broker.
 //!
 //! - `parked QUEUE` lists the messages in `QUEUE.parked`, and leaves them there.
 //! - `--replay` moves them to `QUEUE`, and `--replay ID` only those with this message id.
+//! - `--drop ID` deletes the messages with this id, and prints them as a listing does.
 //! - `--from OTHER` reads another queue, such as `QUEUE.dead`.
 
 use std::io::{Write, stdout};
 use std::process::ExitCode;
 use std::time::SystemTime;
 
-use amqp_client::Client;
+use amqp_client::client::Settled;
 use amqp_client::codec::Value;
 use amqp_client::error::Error;
 use amqp_client::proto::Delivery;
+use amqp_client::{Client, ConnectOptions, Limits};
 use chrono::DateTime;
 
-const USAGE: &str = "usage: AMQP_URL=amqp://HOST parked QUEUE [--from OTHER] [--replay [ID]]";
+const USAGE: &str =
+    "usage: AMQP_URL=amqp://HOST parked QUEUE [--from OTHER] [--replay [ID] | --drop ID]";
 
 /// In bytes.
 const LONGEST_BODY: usize = 60;
+
+/// The most bytes that RabbitMQ can be set to accept. The client shows no id of a message above
+/// its own limit, so nobody could drop such a message.
+const LARGEST_MESSAGE: usize = 512 << 20;
 
 #[tokio::main]
 async fn main() -> ExitCode {
@@ -44,11 +52,15 @@ async fn run() -> Result<(), Error> {
         _ => return Err(Error::other(USAGE)),
     };
 
-    let client = Client::connect(url).await?;
+    let limits = Limits::default()
+        .message_bytes(LARGEST_MESSAGE as u64)
+        .assembly_bytes(2 * LARGEST_MESSAGE);
+    let client = Client::connect(ConnectOptions::try_from(url)?.limits(limits)).await?;
     let output = match action {
         [] => list(&client, &from, queue).await,
         ["--replay"] => replay(&client, &from, queue, None).await,
         ["--replay", id] => replay(&client, &from, queue, Some(id)).await,
+        ["--drop", id] => drop_messages(&client, &from, queue, id).await,
         _ => Err(Error::other(USAGE)),
     };
     let closed = client.close().await;
@@ -78,12 +90,62 @@ async fn replay(
     queue: &str,
     id: Option<&str>,
 ) -> Result<String, Error> {
-    let is_chosen =
-        |message: &Delivery| id.is_none_or(|id| message.message_id().is_some_and(|own| own == id));
+    let is_chosen = |message: &Delivery| id.is_none_or(|id| has_id(message, id));
     match (client.replay(from, queue, is_chosen).await?, id) {
-        (0, Some(id)) => Err(Error::other(format!("{from} has no message {id:?}"))),
+        (0, Some(id)) => Err(not_found(from, id)),
         (replayed, _) => Ok(format!("{replayed} replayed")),
     }
+}
+
+/// Only an ack deletes one message, so the messages ahead of it are taken too, and go back. A
+/// quorum queue counts that against their delivery limit. A listing therefore comes first, which
+/// leaves each message that it can copy with a count of at most 1.
+async fn drop_messages(
+    client: &Client,
+    from: &str,
+    queue: &str,
+    id: &str,
+) -> Result<String, Error> {
+    let mut found = 0;
+    let count = |message: &Delivery| {
+        found += usize::from(has_id(message, id));
+        false
+    };
+    // A listing fails at its end for a message that cannot be copied, which may be the one to drop.
+    let listed = client.replay(from, queue, count).await;
+    if found == 0 {
+        return listed.and(Err(not_found(from, id)));
+    }
+
+    // These go back when they are dropped. An acker holds its message without the body.
+    let mut others = Vec::new();
+    let mut lines = Vec::new();
+    while lines.len() < found
+        && let Some(message) = client.get(from).await?
+    {
+        if !has_id(&message, id) {
+            others.push(message.acker());
+        } else if message.ack() == Settled::Sent {
+            lines.push(describe(&message));
+        }
+    }
+    drop(others);
+    client.flush().await?;
+
+    match lines.len() {
+        0 => Err(Error::other(format!(
+            "{from} has listed the message {id:?}, but has not delivered it again"
+        ))),
+        dropped => Ok(format!("{}\n{dropped} dropped", lines.join("\n"))),
+    }
+}
+
+fn has_id(message: &Delivery, id: &str) -> bool {
+    message.message_id().is_some_and(|own| own == id)
+}
+
+fn not_found(queue: &str, id: &str) -> Error {
+    Error::other(format!("{queue} has no message {id:?}"))
 }
 
 /// Formats each text with `{:?}`, which keeps control characters away from the terminal.

@@ -1,8 +1,10 @@
-//! Runs the examples `production` and `delay` on RabbitMQ, and checks that they lose no message.
+//! Runs the examples `production`, `delay` and `parked` on RabbitMQ, and checks that they lose no
+//! message.
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod delay;
+mod parked;
 mod production;
 mod service;
 
