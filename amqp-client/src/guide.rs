@@ -4,6 +4,7 @@
 //! | task | page |
 //! |---|---|
 //! | copy a whole service that loses no message | [`production`] |
+//! | dispatch by type, publish results, delay a message, drop duplicates, test a handler | [`recipes`] |
 //! | publish without losing messages | [`publishing`] |
 //! | see what confirms and commits guarantee | [`guarantees`] |
 //! | write to a database and publish, so that both happen or neither does | [`outbox`] |
@@ -50,7 +51,7 @@ macro_rules! pages {
 pages! {
     outbox losses retries requests running security testing tuning queues brokers symptoms
     guarantees clusters channels without_tokio protocol from_lapin from_amqprs production delays
-    batches proxies
+    batches proxies recipes
 }
 
 // Some programs on these pages need the feature `serde`.

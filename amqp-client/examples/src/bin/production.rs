@@ -27,6 +27,7 @@ fn topology() -> Topology {
     Topology::new()
         .exchange(ExchangeDeclare::new("warehouse", ExchangeKind::Topic).durable())
         .work_queue("shipments")
+        .work_queue("invoices")
         .binding(binding.key("shipment.*"))
 }
 
@@ -44,7 +45,7 @@ struct Shipment {
 }
 
 /// Can get the same shipment twice, so the work must be idempotent.
-async fn ship(delivery: Arc<Delivery>) -> Result<(), HandlerError> {
+async fn ship(delivery: Arc<Delivery>) -> Result<Vec<Publication>, HandlerError> {
     // No retry can repair a body that is no shipment, so the worker parks it at once.
     let shipment: Shipment = delivery.json().map_err(HandlerError::permanent)?;
     amqp_examples::step(&shipment.item);
@@ -57,7 +58,9 @@ async fn ship(delivery: Arc<Delivery>) -> Result<(), HandlerError> {
         return Err("out of stock".into());
     }
     println!("shipped {}", shipment.id);
-    Ok(())
+
+    let invoice = Message::json(&shipment)?.message_id(format!("{}.invoice", shipment.id));
+    Ok(vec![Publication::new("", "invoices", invoice)?])
 }
 
 /// Stands in for taking a connection from your pool.
@@ -100,7 +103,9 @@ async fn serve() -> Result<(), Box<dyn Error>> {
     let web = axum::serve(listener, routes(&client, metrics)).with_graceful_shutdown(stop.clone());
     let both = futures_util::future::try_join(
         web.into_future().err_into::<Box<dyn Error>>(),
-        worker(&client).run(ship, stop.clone()).err_into(),
+        worker(&client)
+            .run_with_results(ship, stop.clone())
+            .err_into(),
     );
     // Kubernetes kills a process 30 seconds after SIGTERM, and the close needs time too.
     let too_late = stop.then(|()| sleep(Duration::from_secs(15)));
@@ -203,7 +208,7 @@ mod tests {
         publish("no JSON").await?;
         let parked = broker.queue("shipments.parked");
         let stop = parked.wait_for(1).map(drop);
-        worker(&client).run(ship, stop).await?;
+        worker(&client).run_with_results(ship, stop).await?;
         assert_eq!(parked.ready(), 1);
 
         // For the broker, this is the same as 21 crashes, and then 30 looks at the dead letter.

@@ -1,5 +1,6 @@
-//! Each shipment that the service has confirmed ends up handled, parked or dead-lettered.
+//! Each shipment that the service has confirmed ends up invoiced, parked or dead-lettered.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -82,6 +83,7 @@ async fn loses_no_message(node: Broker) {
     let kept = &dead | &parked;
     let is_complete = async || trial.record.not_shipped().is_subset(&kept);
     until("each confirmed shipment", is_complete).await;
+    trial.wait_for_invoices_except(&kept).await;
 
     let metrics = service.get("/metrics").await;
     assert!(metrics.contains("\namqp_client_reconnects"), "{metrics}");
@@ -195,6 +197,16 @@ impl Trial {
             let what = format!("{dead_letters} dead letters after {look} looks");
             until(&what, async || count().await >= dead_letters).await;
         }
+    }
+
+    async fn wait_for_invoices_except(&self, kept: &BTreeSet<u64>) {
+        let missing = RefCell::new(&*self.record.confirmed.lock().unwrap() - kept);
+        let have_arrived = async || {
+            let invoices = self.drain("invoices").await;
+            missing.borrow_mut().retain(|id| !invoices.contains(id));
+            missing.borrow().is_empty()
+        };
+        until("an invoice for each shipment", have_arrived).await;
     }
 
     async fn drain(&self, queue: &str) -> BTreeSet<u64> {
