@@ -28,13 +28,17 @@ pub(super) async fn run<T: Send + 'static>(
 /// Runs a handler's future in this task. Returns a panic as text. Pass an `async` block: it drops what it holds
 /// while it is polled, so a panic in a drop is caught too.
 pub(super) async fn catch<F: Future>(mut future: Pin<&mut F>) -> Result<F::Output, String> {
-    poll_fn(
-        |cx| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(cx))) {
-            Ok(polled) => polled.map(Ok),
-            Err(panic) => Poll::Ready(Err(describe(&*panic))),
-        },
-    )
+    poll_fn(|cx| match call(|| future.as_mut().poll(cx)) {
+        Ok(polled) => polled.map(Ok),
+        Err(text) => Poll::Ready(Err(text)),
+    })
     .await
+}
+
+/// Calls a handler's code. Returns a panic as text.
+#[inline]
+pub(super) fn call<T>(code: impl FnOnce() -> T) -> Result<T, String> {
+    catch_unwind(AssertUnwindSafe(code)).map_err(|panic| describe(&*panic))
 }
 
 fn describe(panic: &(dyn Any + Send)) -> String {

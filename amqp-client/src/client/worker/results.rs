@@ -1,11 +1,12 @@
 //! Publishes the messages that a handler returns, before their delivery is acked.
 //!
-//! Nearly all results are confirmed at the first attempt, which has no timer of its own. The others
-//! go on in [`waiting`], where the handler's time limit and attempts do not count.
+//! Most calls have one result, which is confirmed at the first attempt, without a timer or an
+//! allocation. All others go on in [`waiting`]. The handler's time limit and attempts do not count.
 
 mod waiting;
 
 use std::future::ready;
+use std::iter::once;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
@@ -86,46 +87,54 @@ impl<R: IntoIterator<Item = Publication> + Send> Completion<R> for Arc<Sender> {
         delivery: &Delivery,
         failures: &Failures,
     ) -> Option<Result<(), Failed>> {
-        // An iterator runs the application's code.
-        let results = match user_code::catch(pin!(async { Vec::from_iter(output) })).await {
-            Ok(results) => results,
-            Err(text) => return Some(Err(Failed::panic(text))),
-        };
-        if results.is_empty() || !needs_results(delivery) {
-            return Some(Ok(()));
-        }
-        let is_single = results.len() == 1;
-        if !is_single && let Some(failed) = find_invalid(&results, failures) {
-            return Some(Err(failed));
-        }
-
-        let mut attempt = pin!(send(&self.until_revoked, results));
-        let ended = tokio::select! {
+        // The block keeps the messages out of the future.
+        let mut publish = pin!({
+            // An iterator runs the application's code.
+            let (first, others) = match user_code::call(|| split_first(output)) {
+                Ok(Some(results)) if needs_results(delivery) => results,
+                Ok(_) => return Some(Ok(())),
+                Err(text) => return Some(Err(Failed::panic(text))),
+            };
+            if !others.is_empty() {
+                let results = once(first).chain(others).collect();
+                return Box::pin(self.complete_many(results, delivery, failures)).await;
+            }
+            self.until_revoked.publish_again(first)
+        });
+        let attempt: Boxed<'_, Unconfirmed> = tokio::select! {
             biased;
-            unconfirmed = &mut attempt => Some(unconfirmed),
-            () = self.waiters.next_tick() => None,
-        };
-        let first: Boxed<'_, Unconfirmed> = match ended {
-            Some(unconfirmed) if unconfirmed.is_empty() => return Some(Ok(())),
-            Some(unconfirmed) => Box::pin(ready(unconfirmed)),
-            None => Box::pin(attempt),
+            published = &mut publish => match published {
+                Ok(_) => return Some(Ok(())),
+                Err(failure) => Box::pin(ready(vec![failure])),
+            },
+            () = self.waiters.next_tick() => Box::pin(async { Vec::from_iter(publish.await.err()) }),
         };
         // The box keeps the task of each message small.
-        let result = Box::pin(self.keep_sending(first, delivery, failures)).await?;
-        Some(result.map_err(|fault| {
-            let is_found_by_client = matches!(&fault.reason, FailureReason::Invalid(error)
-                if error.closed().is_none());
-            // A retry would give other queues their results once more.
-            let blame = match is_single && is_found_by_client {
-                true => Blame::Unknown,
-                false => Blame::Message,
-            };
-            failure_of(&fault.publication, &fault.reason, blame)
+        let result = Box::pin(self.keep_sending(attempt, delivery, failures)).await?;
+        Some(result.map_err(|fault| match &fault.reason {
+            FailureReason::Invalid(error) if error.closed().is_none() => {
+                failure_of(&fault.publication, &fault.reason, Blame::Unknown)
+            }
+            _ => parking_failure(fault),
         }))
     }
 }
 
 impl Sender {
+    async fn complete_many(
+        &self,
+        results: Vec<Publication>,
+        delivery: &Delivery,
+        failures: &Failures,
+    ) -> Option<Result<(), Failed>> {
+        if let Some(failed) = find_invalid(&results, failures) {
+            return Some(Err(failed));
+        }
+        let attempt = Box::pin(send(&self.until_revoked, results));
+        let result = self.keep_sending(attempt, delivery, failures).await?;
+        Some(result.map_err(parking_failure))
+    }
+
     /// Repeats the unconfirmed results, unless one can never be published. Returns `None` if the
     /// delivery has gone back to its queue.
     async fn keep_sending(
@@ -143,7 +152,7 @@ impl Sender {
             let Some(first) = unconfirmed.first() else {
                 return Some(Ok(()));
             };
-            wait.pause_after(first).await?;
+            Box::pin(wait.pause_after(first)).await?;
 
             // A message of a stream, or one that its handler has acked, outlives its consumer.
             let publisher = match delivery.is_revoked() && needs_results(delivery) {
@@ -156,22 +165,19 @@ impl Sender {
     }
 }
 
+/// Most calls have one result, which then needs no allocation.
+fn split_first<T>(items: impl IntoIterator<Item = T>) -> Option<(T, Vec<T>)> {
+    let mut items = items.into_iter();
+    Some((items.next()?, items.collect()))
+}
+
 /// A delivery that has gone back, or was rejected, has no results.
 fn needs_results(delivery: &Delivery) -> bool {
     delivery.is_outstanding() || delivery.verdict() == Some(Verdict::Ack)
 }
 
 /// Makes one attempt for each result, all at the same time.
-async fn send(publisher: &Publisher, mut results: Vec<Publication>) -> Unconfirmed {
-    if results.len() == 1
-        && let Some(only) = results.pop()
-    {
-        return Vec::from_iter(publisher.publish_again(only).await.err());
-    }
-    Box::pin(send_many(publisher, results)).await
-}
-
-async fn send_many(publisher: &Publisher, results: Vec<Publication>) -> Unconfirmed {
+async fn send(publisher: &Publisher, results: Vec<Publication>) -> Unconfirmed {
     let mut unconfirmed = Vec::new();
     let mut under_way = Vec::with_capacity(results.len());
     for result in results {
@@ -209,6 +215,11 @@ fn is_fault(failure: &PublishFailure) -> bool {
         FailureReason::Invalid(_) | FailureReason::Unroutable { .. } => true,
         FailureReason::Rejected | FailureReason::Unknown(_) | FailureReason::NotSent(_) => false,
     }
+}
+
+/// A retry would give other queues their results once more.
+fn parking_failure(fault: PublishFailure) -> Failed {
+    failure_of(&fault.publication, &fault.reason, Blame::Message)
 }
 
 fn failure_of(result: &Publication, reason: &FailureReason, blame: Blame) -> Failed {

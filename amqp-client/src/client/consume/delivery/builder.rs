@@ -11,7 +11,7 @@ use crate::proto;
 /// Builds a [`Delivery`] for the unit test of a handler. Returned by [`Delivery::builder`].
 ///
 /// The delivery needs no runtime and no broker. Its first settlement returns [`Settled::Sent`](super::Settled::Sent),
-/// and [`Delivery::verdict`] tells which it was. The [guide](crate::guide::testing#a-handler-alone) has an example.
+/// and [`Delivery::verdict`] tells which it was. The [guide](crate::guide::recipes#test-a-handler) has an example.
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct DeliveryBuilder {

@@ -3,6 +3,7 @@
 //! The delivery stays unacked in its own task, so it holds up no other. Each interruption of the
 //! consumer counts against its delivery limit, so the wait takes the precautions of an outage.
 
+use std::borrow::Cow;
 use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -68,7 +69,7 @@ pub(super) struct Wait<'w> {
     is_held_up: bool,
     is_blocked: bool,
     /// What the last attempt has left unconfirmed, and why.
-    cause: String,
+    cause: Cow<'static, str>,
     obstacle: Option<Obstacle>,
 }
 
@@ -86,7 +87,7 @@ impl<'w> Wait<'w> {
             backoff: Backoff::steady(),
             is_held_up: false,
             is_blocked: false,
-            cause: "the broker has not confirmed a result".to_owned(),
+            cause: "the broker has not confirmed a result".into(),
             obstacle: None,
         }
     }
@@ -100,17 +101,22 @@ impl<'w> Wait<'w> {
                 () = self.waiters.next_tick() => {}
             }
             if self.since.elapsed() >= LONG_WAIT {
-                self.end_if_stopped().await?;
-                self.protect_delivery().await;
-                self.report();
+                Box::pin(self.take_long()).await?;
             }
             self.end_if_gone()?;
         }
     }
 
+    async fn take_long(&mut self) -> Option<()> {
+        self.end_if_stopped().await?;
+        self.protect_delivery().await;
+        self.report();
+        Some(())
+    }
+
     pub(super) async fn pause_after(&mut self, failure: &PublishFailure) -> Option<()> {
         let result = name(&failure.publication);
-        self.cause = excerpt(&format!("{result}: {}", Chain(&failure.reason)));
+        self.cause = excerpt(&format!("{result}: {}", Chain(&failure.reason))).into();
         self.is_blocked = matches!(
             failure.reason,
             FailureReason::NotSent(NotSentReason::Blocked)
