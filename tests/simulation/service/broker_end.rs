@@ -131,7 +131,7 @@ impl Watcher for BrokerEnd {
     fn reads(&mut self, frame: &OwnedFrame) {
         match frame.method() {
             Some(Method::ChannelOpen(_)) => {
-                let transfers = Transfers::new(self.stage.clone(), self.number);
+                let transfers = Transfers::new(self.stage.clone(), self.number, frame.channel);
                 self.channels.insert(frame.channel, transfers);
             }
             Some(Method::ExchangeDeclare(declare)) if self.has_sent_close && !declare.passive => {

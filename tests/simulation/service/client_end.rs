@@ -15,6 +15,7 @@ use super::incident::{Cause, Target};
 use super::ledger::{Circumstance, NEGLECT};
 use super::stage::{Body, Stage, Trap, Wire};
 use super::tap::{Tap, Watcher};
+use super::worker_results;
 use crate::network::{self, End};
 use crate::races::Socket;
 use crate::random::Random;
@@ -82,6 +83,11 @@ impl Watcher for ClientEnd {
 
     fn writes(&mut self, frame: &OwnedFrame) {
         self.pass(false, frame);
+        if frame.kind == BODY
+            && let Body::WorkerResult(result) = Body::of(&frame.payload)
+        {
+            worker_results::is_written(&self.stage, result);
+        }
         if frame.kind == BODY
             && let Some(exchange) = self.before_binding.remove(&frame.channel)
         {
@@ -181,6 +187,9 @@ impl ClientEnd {
             }
             Some(Method::BasicCancelOk(ok)) => {
                 consumers.insert((channel, ok.consumer_tag), Consumer::Cancelled);
+            }
+            Some(Method::ChannelClose(_)) => {
+                worker_results::are_taken_back(&self.stage, self.number, Some(channel));
             }
             Some(Method::BasicDeliver(deliver)) => {
                 let consumer = consumers.get(&(channel, deliver.consumer_tag));
@@ -307,6 +316,7 @@ impl Drop for ClientEnd {
         let (stage, target) = (&self.stage, Target::Connection(self.number));
         stage.note(format_args!("{}: the client drops the socket", self.number));
         stage.wires().all[self.number].is_open = false;
+        worker_results::are_taken_back(stage, self.number, None);
         let is_over = |cause: Cause| cause == Cause::ExpiredToken;
         stage.ledger().end(&target, is_over, stage.now());
     }

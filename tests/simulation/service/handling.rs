@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use amqp_client::client::{Delivery, HandlerError, Settled};
-use amqp_client::{Consume, Error, Message};
+use amqp_client::client::{Delivery, HandlerError, Settled, Worker};
+use amqp_client::{Consume, Error, Message, Publication};
 use tokio::time::sleep;
 
 use super::incident::{Cause, Target};
@@ -15,18 +15,21 @@ use super::progress::Work;
 use super::reading::{begins_again, end_of, enrol, has_started};
 use super::stage::{Stage, id_of};
 use super::user::User;
+use super::worker_results;
 use crate::random::Random;
 
-const TIME_LIMIT: Duration = Duration::from_secs(4);
+pub(super) const TIME_LIMIT: Duration = Duration::from_secs(4);
 
 /// What the handlers of one worker share.
 struct Desk {
     stage: Arc<Stage>,
+    service: usize,
     queue: usize,
     reader: u64,
     concurrency: u16,
     is_ordered: bool,
     batches: Option<Batches>,
+    returns_results: bool,
     /// For each call that runs, a number and its first message.
     running: Mutex<BTreeSet<(u64, usize)>>,
     /// When the last handler has ended, or the program has asked for the stop.
@@ -76,11 +79,13 @@ pub(super) async fn worker(mut user: User, queue: usize, stay: Stay) {
         let batches = Batches::choose(stage.seed, reader);
         let desk = Arc::new(Desk {
             stage: stage.clone(),
+            service: user.service.number,
             queue,
             reader,
             concurrency: user.random.pick(&[1, 3, 10]),
             is_ordered: user.random.chance(250) && batches.is_none(),
             batches,
+            returns_results: batches.is_none() && worker_results::is_chosen(stage.seed, reader),
             running: Mutex::default(),
             busy_until: AtomicU64::default(),
         });
@@ -104,14 +109,7 @@ pub(super) async fn worker(mut user: User, queue: usize, stay: Stay) {
             desk.busy_until.store(stage.now(), Relaxed);
             stage.begin(Cause::Stop, Target::Reader(reader));
         };
-        let shared: Arc<Desk> = desk.clone();
-        let handle = move |batch| handle(shared.clone(), batch);
-        let run = async {
-            match batches {
-                Some(Batches { size, wait }) => worker.run_batches(size, wait, handle, stop).await,
-                None => worker.run(move |one| handle(vec![one]), stop).await,
-            }
-        };
+        let run = run_worker(worker, desk.clone(), stop);
         let has_run: bool = run_to_its_end(&mut user, "a worker", run).await;
         if has_run && !user.service.closing.is_set() {
             let since: u64 = desk.busy_until.load(Relaxed);
@@ -135,6 +133,24 @@ pub(super) async fn worker(mut user: User, queue: usize, stay: Stay) {
         if !begins_again(&mut user, stay).await {
             break;
         }
+    }
+}
+
+async fn run_worker(
+    worker: Worker,
+    desk: Arc<Desk>,
+    stop: impl Future<Output = ()>,
+) -> Result<(), Error> {
+    if desk.returns_results {
+        desk.stage.saw("worker with results");
+        let handle = move |one| handle_with_results(desk.clone(), one);
+        return worker.run_with_results(handle, stop).await;
+    }
+    let batches = desk.batches;
+    let handle = move |batch| handle(desk.clone(), batch, async {});
+    match batches {
+        Some(Batches { size, wait }) => worker.run_batches(size, wait, handle, stop).await,
+        None => worker.run(move |one| handle(vec![one]), stop).await,
     }
 }
 
@@ -174,8 +190,21 @@ async fn replay(user: &mut User, queue: usize) {
     }
 }
 
-/// Handles a batch or a single message, as one transaction.
-async fn handle(desk: Arc<Desk>, batch: Vec<Arc<Delivery>>) -> Result<(), HandlerError> {
+async fn handle_with_results(
+    desk: Arc<Desk>,
+    delivery: Arc<Delivery>,
+) -> Result<impl Iterator<Item = Publication>, HandlerError> {
+    let call = worker_results::begin(&desk.stage, desk.service, desk.reader, &delivery);
+    let finish = worker_results::finish(&desk.stage, call, desk.queue, &delivery);
+    handle(desk.clone(), vec![delivery.clone()], finish).await
+}
+
+/// Handles a batch or a single message, as one transaction. `finish` is its last step.
+async fn handle<T>(
+    desk: Arc<Desk>,
+    batch: Vec<Arc<Delivery>>,
+    finish: impl Future<Output = T>,
+) -> Result<T, HandlerError> {
     let stage = &desk.stage;
     let ids = Vec::from_iter(batch.iter().map(|delivery| id_of(delivery.body())));
     for (id, delivery) in ids.iter().zip(&batch) {
@@ -200,10 +229,11 @@ async fn handle(desk: Arc<Desk>, batch: Vec<Arc<Delivery>>) -> Result<(), Handle
             result.inspect_err(|_| desk.note_failure(batch.len()))?;
         }
     }
+    let output = finish.await;
     for id in ids {
         stage.handled(id, desk.reader);
     }
-    Ok(())
+    Ok(output)
 }
 
 async fn make_trouble(desk: &Desk, delivery: &Delivery) -> Result<(), HandlerError> {
@@ -258,6 +288,7 @@ impl Desk {
         if delivery.attempt() > 1 {
             stage.saw("retry");
         }
+        worker_results::check_attempt(stage, id, delivery.attempt(), self.returns_results);
     }
 
     /// Checks what a worker promises about each call.

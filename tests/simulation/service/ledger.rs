@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::incident::{Cause, Incident, OPEN, Span, Target};
+use super::worker_results::Calls;
 
 /// How long a frame may be on its way, in milliseconds.
 pub(super) const FLIGHT: u64 = 100;
@@ -22,6 +23,8 @@ pub(super) struct Ledger {
     pub(super) channels: Vec<Channel>,
     /// The transactions of the relays.
     pub(super) commits: Vec<Commit>,
+    /// The calls of the handlers that return results.
+    pub(super) calls: Calls,
     /// By the number of the queue.
     pub(super) queues: Vec<QueueHistory>,
     /// The queues that were declared or deleted on a connection which its client had given up.
@@ -133,6 +136,8 @@ pub(super) enum Answer {
 
 pub(super) struct Channel {
     pub(super) connection: usize,
+    /// Its number in the frames.
+    pub(super) number: u16,
     /// The queues of the plan from which it takes messages.
     pub(super) reads: BTreeSet<usize>,
     pub(super) no_ack: bool,

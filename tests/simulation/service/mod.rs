@@ -28,6 +28,7 @@ mod stage;
 mod tap;
 mod transfers;
 mod user;
+mod worker_results;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -218,6 +219,9 @@ async fn run(journal: Arc<Journal>, secret: Option<Secret>) {
             .push((MethodId::BASIC_DELIVER, Trap::Silence));
     }
     let mut others = JoinSet::new();
+    if worker_results::declare_queue(&stage.broker, &stage.plan, stage.seed) {
+        others.spawn(worker_results::fill_queue(stage.clone()));
+    }
     for number in 0..stage.plan.faults {
         others.spawn(faults::one(
             stage.clone(),
@@ -263,6 +267,7 @@ async fn run(journal: Arc<Journal>, secret: Option<Secret>) {
     }
     relaying::judge(&stage);
     order::judge(&stage);
+    worker_results::discount_unfinished_calls(&stage);
     fates::judge(&stage);
 }
 

@@ -15,6 +15,7 @@ use super::excuses::{Excuse, Excuses};
 use super::incident::{Cause, Incident, OPEN, Target};
 use super::ledger::{Circumstance, Entry, Ledger, Told};
 use super::plan::Plan;
+use super::worker_results::ResultId;
 use crate::journal::Journal;
 use crate::network::Ending;
 
@@ -111,6 +112,7 @@ impl AsRef<[u8]> for Counted {
 pub(super) enum Body {
     Message(usize),
     Result { commit: usize },
+    WorkerResult(ResultId),
     Other,
 }
 
@@ -125,7 +127,7 @@ impl Body {
             12 => Body::Result {
                 commit: id_of(payload),
             },
-            _ => Body::Other,
+            _ => ResultId::of(payload).map_or(Body::Other, Body::WorkerResult),
         }
     }
 }

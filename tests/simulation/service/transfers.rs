@@ -15,6 +15,7 @@ use super::incident::{Cause, OPEN, Target};
 use super::ledger::{Answer, Channel, Transfer};
 use super::plan::Kind;
 use super::stage::{Body, Stage};
+use super::worker_results;
 
 /// The number of a message, and a place among its publishes or deliveries.
 type Key = (usize, usize);
@@ -51,10 +52,11 @@ struct Taker {
 }
 
 impl Transfers {
-    pub(super) fn new(stage: Arc<Stage>, connection: usize) -> Self {
+    pub(super) fn new(stage: Arc<Stage>, connection: usize, number: u16) -> Self {
         let channel: usize = stage.ledger().channels.len();
         stage.ledger().channels.push(Channel {
             connection,
+            number,
             reads: Default::default(),
             no_ack: false,
             messages: 0,
@@ -213,12 +215,16 @@ impl Transfers {
                 let span = &mut ledger.commits[commit].at_broker;
                 *span = Some(span.as_ref().map_or(now, |span| *span.start())..=now);
             }
-            Body::Other => {}
+            Body::WorkerResult(_) | Body::Other => {}
         }
     }
 
     fn delivered(&mut self, body: &[u8]) {
-        let (Some(seen), Body::Message(id)) = (self.next_delivery.take(), Body::of(body)) else {
+        let body = Body::of(body);
+        if let Body::WorkerResult(result) = body {
+            worker_results::is_returned(&self.stage, result);
+        }
+        let (Some(seen), Body::Message(id)) = (self.next_delivery.take(), body) else {
             return;
         };
         let taker: Option<&Taker> = match &seen.consumer {
@@ -268,6 +274,9 @@ impl Transfers {
         };
         if let Some((id, place)) = self.deliveries.remove(&delivery.message.frame) {
             self.stage.ledger().messages[id].deliveries[place].end(answer, self.stage.now());
+            if let Some(answer) = answer {
+                worker_results::is_settled(&self.stage, id, place, answer);
+            }
         }
     }
 
