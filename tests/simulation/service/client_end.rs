@@ -191,6 +191,9 @@ impl ClientEnd {
             Some(Method::ChannelClose(_)) => {
                 worker_results::are_taken_back(&self.stage, self.number, Some(channel));
             }
+            Some(Method::BasicCancel(_)) if self.stage.plan.cancel_takes_back() => {
+                worker_results::are_taken_back(&self.stage, self.number, Some(channel));
+            }
             Some(Method::BasicDeliver(deliver)) => {
                 let consumer = consumers.get(&(channel, deliver.consumer_tag));
                 self.arriving = consumer.map(|consumer| (deliver.delivery_tag, *consumer));

@@ -377,6 +377,11 @@ impl Plan {
         self.version == Version::V4_0
     }
 
+    /// Whether a client can know that the broker's basic.cancel takes the deliveries back.
+    pub(super) fn cancel_takes_back(&self) -> bool {
+        self.version == Version::V4_3 && !self.hides_its_name
+    }
+
     /// Whether a client can know that a requeue costs the messages of this queue nothing.
     pub(super) fn requeues_freely(&self, queue: usize) -> bool {
         self.version == Version::V4_3 && !self.hides_its_name

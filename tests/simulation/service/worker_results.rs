@@ -4,6 +4,7 @@
 //! or in the queue can be held against the outcome of that call.
 
 use std::collections::BTreeSet;
+use std::convert::identity;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -58,7 +59,7 @@ pub(super) struct Call {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome {
-    /// The call still runs, or has returned an error, panicked or timed out.
+    /// The call still runs, or has failed, panicked, timed out or made an invalid result.
     NoSuccess,
     Success,
     AckedByHandler,
@@ -82,9 +83,9 @@ impl ResultId {
         })
     }
 
-    fn publication(self) -> Publication {
+    fn to(self, queue: &str, change: fn(Message) -> Message) -> Publication {
         let body = format!("result {}.{}", self.call, self.index);
-        Publication::new("", QUEUE, Message::new(body)).unwrap()
+        Publication::new("", queue, change(Message::new(body))).unwrap()
     }
 }
 
@@ -183,56 +184,106 @@ pub(super) fn begin(stage: &Stage, service: usize, reader: u64, delivery: &Arc<D
     number
 }
 
-/// Ends a call that has had none of the usual trouble. An error leaves a handler no way to return
-/// results, so some calls fail here in the ways that do.
+/// How a call can end badly with results. An error leaves a handler no way to return any.
+#[derive(Clone, Copy)]
+enum Trouble {
+    TooLate,
+    IteratorPanics,
+    InvalidResult,
+    UnroutableResult,
+    Acks,
+    Requeues,
+    Rejects,
+}
+
+impl Trouble {
+    fn choose(random: &mut Random, plan: &Plan, queue: usize) -> Option<Self> {
+        match random.index(40) {
+            0 => Some(Trouble::TooLate),
+            1 => Some(Trouble::IteratorPanics),
+            2 => Some(Trouble::InvalidResult),
+            3 => Some(Trouble::UnroutableResult),
+            4 => Some(Trouble::Acks),
+            5 if plan.queues[queue].kind != Kind::Stream => Some(Trouble::Requeues),
+            6 if plan.dead_letters(queue) => Some(Trouble::Rejects),
+            _ => None,
+        }
+    }
+
+    async fn make(self, stage: &Stage, delivery: &Delivery) -> Outcome {
+        match self {
+            Trouble::TooLate => {
+                stage.saw("results come too late");
+                sleep(TIME_LIMIT + Duration::from_millis(100)).await;
+                Outcome::NoSuccess
+            }
+            Trouble::IteratorPanics => {
+                stage.saw("iterator of results panics");
+                Outcome::NoSuccess
+            }
+            Trouble::InvalidResult => {
+                stage.saw("invalid result");
+                Outcome::NoSuccess
+            }
+            Trouble::UnroutableResult => Outcome::Success,
+            Trouble::Acks => {
+                stage.saw("results after the handler's ack");
+                let _ = delivery.ack();
+                Outcome::AckedByHandler
+            }
+            Trouble::Requeues => {
+                stage.saw("results after the handler's requeue");
+                stage.requeues(id_of(delivery.body()));
+                let _ = delivery.requeue();
+                Outcome::RefusedByHandler
+            }
+            Trouble::Rejects => {
+                let _ = delivery.reject();
+                Outcome::RefusedByHandler
+            }
+        }
+    }
+
+    /// Makes the last result of a call.
+    fn spoil(self, result: ResultId) -> Publication {
+        match self {
+            Trouble::IteratorPanics => std::panic::resume_unwind(Box::new("as planned")),
+            Trouble::InvalidResult => result.to(QUEUE, |message| message.message_id("n".repeat(256))),
+            Trouble::UnroutableResult => result.to("nowhere", identity),
+            Trouble::TooLate | Trouble::Acks | Trouble::Requeues | Trouble::Rejects => {
+                result.to(QUEUE, identity)
+            }
+        }
+    }
+}
+
+/// Makes the results of a call that has had none of the trouble of other handlers.
 pub(super) async fn finish(
     stage: &Stage,
     call: usize,
     queue: usize,
     delivery: &Delivery,
 ) -> impl Iterator<Item = Publication> + use<> {
-    let id = id_of(delivery.body());
     let mut random = Random::of(stage.seed, "results of a call", call as u64);
-    let results = random.pick(&[0, 1, 1, 2, 5]);
     let is_first = delivery.attempt() == 1 && !delivery.redelivered();
-    let can_refuse = stage.plan.queues[queue].kind != Kind::Stream;
-    let trouble = (is_first && !stage.calm.is_set()).then(|| random.index(30));
-    let outcome = match trouble {
-        Some(0) => {
-            stage.saw("results come too late");
-            sleep(TIME_LIMIT + Duration::from_millis(100)).await;
-            Outcome::NoSuccess
-        }
-        Some(1) => {
-            stage.saw("iterator of results panics");
-            Outcome::NoSuccess
-        }
-        Some(2) => {
-            let _ = delivery.ack();
-            Outcome::AckedByHandler
-        }
-        Some(3) if can_refuse => {
-            stage.requeues(id);
-            let _ = delivery.requeue();
-            Outcome::RefusedByHandler
-        }
-        Some(4) if stage.plan.dead_letters(queue) => {
-            let _ = delivery.reject();
-            Outcome::RefusedByHandler
-        }
-        Some(_) | None => Outcome::Success,
+    let trouble = Trouble::choose(&mut random, &stage.plan, queue)
+        .filter(|_| is_first && !stage.calm.is_set());
+    let (results, outcome) = match trouble {
+        Some(trouble) => (random.pick(&[1, 3]), trouble.make(stage, delivery).await),
+        None => (random.pick(&[0, 1, 1, 2, 5]), Outcome::Success),
     };
 
-    stage.note(format_args!(
-        "message {id}: call {call} returns {results} results, {outcome:?}"
-    ));
     let entry = &mut stage.ledger().calls.all[call];
     (entry.outcome, entry.results) = (outcome, results);
     entry.returned_at = Some(stage.now());
-    let panic = (trouble == Some(1)).then_some(()).into_iter();
-    (0..results)
-        .map(move |index| ResultId { call, index }.publication())
-        .chain(panic.map(|()| std::panic::resume_unwind(Box::new("as planned"))))
+    stage.note(format_args!(
+        "message {}: call {call} returns {results} results, {outcome:?}",
+        entry.message
+    ));
+    (0..results).map(move |index| match trouble {
+        Some(trouble) if index + 1 == results => trouble.spoil(ResultId { call, index }),
+        Some(_) | None => ResultId { call, index }.to(QUEUE, identity),
+    })
 }
 
 /// Checks that a failure, and no wait for results, has used up the attempt before this one.
