@@ -597,6 +597,48 @@ impl<'a> Excuses<'a> {
         }
     }
 
+    // ----- results of workers -----
+
+    /// For the ack of a delivery whose results are not all stored, and that has no copy.
+    pub(super) fn ack_without_results(
+        &self,
+        entry: &Entry,
+        delivery: &Transfer,
+        returned_at: u64,
+    ) -> Option<Excuse> {
+        let service = self.ledger.service_of(delivery.channel);
+        let span = returned_at..=*delivery.span.end();
+        let mut reports = self.ledger.queues[entry.queue?].reported_losses.iter();
+        let is_reported = reports.any(|(by, at)| *by == service && span.contains(at));
+        let is_copy_refused = self
+            .ledger
+            .touching(entry, delivery)
+            .any(|cause| cause == Cause::BadConfirms || cause.ends_connections());
+        first! {
+            // A stream takes no message back, and a fault can refuse the parked copy until the stop
+            // gives up. The ack only gives credit, so the message stays in the stream.
+            "message of a stream given up at a stop, and reported"
+                if self.queue_of(entry)?.kind == Kind::Stream && is_reported && is_copy_refused
+                    && self.met(entry, delivery, Cause::Stop);
+        }
+    }
+
+    /// For a message that is parked although its call has succeeded.
+    pub(super) fn parked_after_success(
+        &self,
+        entry: &Entry,
+        delivery: &Transfer,
+    ) -> Option<Excuse> {
+        let queue = self.queue_of(entry)?;
+        first! {
+            // Only RabbitMQ tells a stream from a queue whose messages have offsets. A requeue
+            // would lose the message of a stream.
+            "parked at a stop, from what may be a stream"
+                if queue.is_shovelled && self.plan.hides_type_of(queue)
+                    && self.met(entry, delivery, Cause::Stop);
+        }
+    }
+
     // ----- order -----
 
     /// For a message that is in its queue behind the `next` one of its sequence.

@@ -280,7 +280,7 @@ async fn run(journal: Arc<Journal>, secret: Option<Secret>) {
     }
     relaying::judge(&stage);
     order::judge(&stage);
-    worker_results::discount_unfinished_calls(&stage);
+    worker_results::judge(&stage);
     fates::judge(&stage);
 }
 

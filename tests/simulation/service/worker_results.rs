@@ -14,6 +14,7 @@ use amqp_client::client::Delivery;
 use amqp_client::{Message, Publication};
 use tokio::time::sleep;
 
+use super::excuses::Excuses;
 use super::handling::TIME_LIMIT;
 use super::incident::Cause;
 use super::ledger::{Answer, Ledger, Transfer};
@@ -34,6 +35,8 @@ pub(super) struct Calls {
     other_attempts: BTreeSet<(usize, u32)>,
     /// The results that were found in the queue.
     stored: BTreeSet<ResultId>,
+    /// The calls whose deliveries were acked with neither their results nor a copy.
+    acked_early: Vec<usize>,
 }
 
 /// One call of a handler.
@@ -202,7 +205,8 @@ impl Trouble {
             0 => Some(Trouble::TooLate),
             1 => Some(Trouble::IteratorPanics),
             2 => Some(Trouble::InvalidResult),
-            3 => Some(Trouble::UnroutableResult),
+            // RobustMQ creates a queue that is missing.
+            3 if plan.version != Version::RobustMq => Some(Trouble::UnroutableResult),
             4 => Some(Trouble::Acks),
             5 if plan.queues[queue].kind != Kind::Stream => Some(Trouble::Requeues),
             6 if plan.dead_letters(queue) => Some(Trouble::Rejects),
@@ -248,7 +252,9 @@ impl Trouble {
     fn spoil(self, result: ResultId) -> Publication {
         match self {
             Trouble::IteratorPanics => std::panic::resume_unwind(Box::new("as planned")),
-            Trouble::InvalidResult => result.to(QUEUE, |message| message.message_id("n".repeat(256))),
+            Trouble::InvalidResult => {
+                result.to(QUEUE, |message| message.message_id("n".repeat(256)))
+            }
             Trouble::UnroutableResult => result.to("nowhere", identity),
             Trouble::TooLate | Trouble::Acks | Trouble::Requeues | Trouble::Rejects => {
                 result.to(QUEUE, identity)
@@ -330,7 +336,9 @@ pub(super) fn is_written(stage: &Stage, result: ResultId) {
         Outcome::Success if comes_again && is_late => "after it was taken back",
         Outcome::Success | Outcome::AckedByHandler => return,
     };
-    stage.fault(format_args!("message {id} has a result {complaint}: {call:?}"));
+    stage.fault(format_args!(
+        "message {id} has a result {complaint}: {call:?}"
+    ));
 }
 
 /// Nobody reads the queue, so the broker writes a result only to return it.
@@ -363,8 +371,10 @@ pub(super) fn is_settled(stage: &Stage, id: usize, place: usize, answer: Answer)
     };
     look_into_queue(stage);
 
-    let ledger = stage.ledger();
+    let mut ledger = stage.ledger();
     let call = &ledger.calls.all[number];
+    let entry = &ledger.messages[id];
+    let excuses = Excuses::new(&stage.plan, &ledger);
     let complain = |what: &str| stage.fault(format_args!("message {id} {what}: {call:?}"));
     match answer {
         _ if call.outcome != Outcome::Success => {}
@@ -373,9 +383,12 @@ pub(super) fn is_settled(stage: &Stage, id: usize, place: usize, answer: Answer)
             1 => "acked with one result",
             _ => "acked with several results",
         }),
-        Answer::Ack if !call.has_copy(&ledger) => complain("is acked without its results"),
+        // The program may not have read the report of a loss yet.
+        Answer::Ack if !call.has_copy(&ledger) => ledger.calls.acked_early.push(number),
         Answer::Ack => match call.reason_for_copy(&stage.plan, &ledger) {
             Some(reason) => stage.saw(reason),
+            None if stage
+                .accepts(excuses.parked_after_success(entry, &entry.deliveries[place])) => {}
             None => complain("is moved, although its call has succeeded"),
         },
         Answer::Reject if call.is_unroutable => {}
@@ -419,9 +432,31 @@ impl Call {
 
 // ----- the end -----
 
+pub(super) fn judge(stage: &Stage) {
+    check_early_acks(stage);
+    discount_unfinished_calls(stage);
+}
+
+fn check_early_acks(stage: &Stage) {
+    let ledger = stage.ledger();
+    let excuses = Excuses::new(&stage.plan, &ledger);
+    for number in &ledger.calls.acked_early {
+        let call = &ledger.calls.all[*number];
+        let entry = &ledger.messages[call.message];
+        let delivery = &entry.deliveries[call.place];
+        let returned_at = call.returned_at.expect("the call has succeeded");
+        if !stage.accepts(excuses.ack_without_results(entry, delivery, returned_at)) {
+            stage.fault(format_args!(
+                "message {} is acked without its results: {call:?}, {delivery:?}",
+                call.message
+            ));
+        }
+    }
+}
+
 /// A call has handled its message for good only if the broker has all its results. Takes the other
 /// calls out of the ledger, so that their messages must be somewhere else, or count as lost.
-pub(super) fn discount_unfinished_calls(stage: &Stage) {
+fn discount_unfinished_calls(stage: &Stage) {
     look_into_queue(stage);
     let ledger = &mut *stage.ledger();
     for (number, call) in ledger.calls.all.iter().enumerate() {
