@@ -15,9 +15,12 @@ use super::ledger::{
 };
 use super::plan::{Backlog, CONSUMER_TIMEOUT, Kind, Plan, Queue, READ_MAX, Role, Stay};
 use super::progress::{CONNECT, REPAIR, Wait, Work};
+use super::worker_results::results_returned_at;
 
 /// How long an ending consumer waits for the program, in milliseconds.
 const TIME_TO_SETTLE: u64 = 1000;
+/// How long a stop waits for the confirms of a call's results, in milliseconds.
+const TIME_FOR_RESULTS: u64 = 5000;
 
 /// Its name, by which a run counts the seeds that have used it.
 pub(super) type Excuse = &'static str;
@@ -466,11 +469,28 @@ impl<'a> Excuses<'a> {
             // The client closes its other connections when it loses the main one.
             "NOT FORCED: copy of a delivery on another connection"
                 if delivery.answer.is_none() && self.ends_with_another_connection(delivery);
+            // The broker stores the results and withholds a confirm. A stop does not wait for ever.
+            "copy for a result's late confirm at a stop" if self.outwaits_stop(entry, delivery);
             // A close does not wait until a replay has acked what it has published.
             "NOT FORCED: copy from a replay during a close"
                 if is_parked && delivery.answer != Some(Answer::Ack)
                     && self.met(entry, delivery, Cause::Stop);
         }
+    }
+
+    /// Whether a stopped worker has requeued a delivery after the whole time for its results, and
+    /// a fault has kept their confirms back until then.
+    fn outwaits_stop(&self, entry: &Entry, delivery: &Transfer) -> bool {
+        let requeued_at = *delivery.span.end();
+        let has_waited = |returned_at: u64| {
+            returned_at + TIME_FOR_RESULTS <= requeued_at
+                && self
+                    .ledger
+                    .had_bad_confirms(&(requeued_at - FLIGHT..=requeued_at))
+        };
+        delivery.answer == Some(Answer::Requeue)
+            && self.met(entry, delivery, Cause::Stop)
+            && results_returned_at(self.ledger, delivery).is_some_and(has_waited)
     }
 
     // ----- delivery limits -----

@@ -432,6 +432,16 @@ impl Call {
 
 // ----- the end -----
 
+/// When a call for this delivery has succeeded with at least one result.
+pub(super) fn results_returned_at(ledger: &Ledger, delivery: &Transfer) -> Option<u64> {
+    let call = ledger.calls.all.iter().rfind(|call| {
+        let own = &ledger.messages[call.message].deliveries[call.place];
+        (own.channel, own.tag) == (delivery.channel, delivery.tag)
+    })?;
+    let has_results = call.outcome == Outcome::Success && call.results > 0;
+    call.returned_at.filter(|_| has_results)
+}
+
 pub(super) fn judge(stage: &Stage) {
     check_early_acks(stage);
     discount_unfinished_calls(stage);
