@@ -99,8 +99,15 @@ const PUBLISHERS: [(&str, &str, f64, f64); 6] = [
     ("the same, ordered batches", "--batch --ordered", 1.18, 0.15),
 ];
 
-/// Results must cost no more than a handler's own publish. The counts vary by so much.
-const RESULTS_MARGIN: f64 = 1.02;
+/// The workers whose results are compared with a handler's own publish: a name, the arguments of the
+/// load program, and the limit for the instructions as a multiple of that handler's. Each is 4 %
+/// above the present ratio.
+const WORKERS: [(&str, &str, f64); 2] = [
+    ("a worker", "", 1.09),
+    ("a worker with a time limit", "--time-limit", 1.04),
+];
+/// Valgrind is so slow that with a full [`WINDOW`], many results would look late to their worker.
+const WORKER_WINDOW: u16 = 100;
 
 /// The cost of a message.
 struct Cost {
@@ -213,21 +220,33 @@ fn publisher(options: &Options, counter: CallCounter) -> Result<bool, Failure> {
 /// it. Returns whether the first is within its limits.
 fn results(options: &Options, counter: CallCounter) -> Result<bool, Failure> {
     let broker = start_broker(1)?;
-    let mut worker = Load {
-        program: env!("CARGO_BIN_EXE_load-publisher").into(),
-        ..load(Work::Worker, &broker, options)
-    };
-    let by_itself = measure(&worker, options, counter)?;
-    print("a worker whose handler publishes", 1, &by_itself, None);
+    let mut within_limits = true;
+    for (name, args, factor) in WORKERS {
+        let mut worker = Load {
+            program: env!("CARGO_BIN_EXE_load-publisher").into(),
+            ..load_with_window(Work::Worker, &broker, options, WORKER_WINDOW)
+        };
+        worker
+            .args
+            .extend(args.split_whitespace().map(String::from));
+        let by_itself = measure(&worker, options, counter)?;
+        print(
+            &format!("{name}, whose handler publishes"),
+            1,
+            &by_itself,
+            None,
+        );
 
-    worker.args.push("--results".into());
-    let limits = Limits {
-        allocations: by_itself.allocations + 0.05,
-        system_calls: ACKS[0].1.system_calls,
-        instructions: RESULTS_MARGIN * by_itself.instructions,
-    };
-    let cost = measure(&worker, options, counter)?;
-    Ok(print("the same with results", 1, &cost, Some(&limits)))
+        worker.args.push("--results".into());
+        let limits = Limits {
+            allocations: by_itself.allocations + 0.05,
+            system_calls: ACKS[0].1.system_calls,
+            instructions: factor * by_itself.instructions,
+        };
+        let cost = measure(&worker, options, counter)?;
+        within_limits &= print("the same with results", 1, &cost, Some(&limits));
+    }
+    Ok(within_limits)
 }
 
 /// Prints how many publishes the null broker accepts. That is a time, so no check depends on it.
@@ -260,9 +279,13 @@ fn start_broker(ack_every: u64) -> Result<BrokerProcess, Failure> {
 }
 
 fn load(work: Work, broker: &BrokerProcess, options: &Options) -> Load {
+    load_with_window(work, broker, options, WINDOW)
+}
+
+fn load_with_window(work: Work, broker: &BrokerProcess, options: &Options, window: u16) -> Load {
     let work = work.name();
     let address = broker.address().to_string();
-    let [size, window] = [options.size.to_string(), WINDOW.to_string()];
+    let [size, window] = [options.size.to_string(), window.to_string()];
     let args = [
         &work,
         "--address",

@@ -2,6 +2,7 @@
 
 use std::future::ready;
 use std::sync::Arc;
+use std::time::Duration;
 
 use amqp_client::client::Delivery;
 use amqp_client::{Client, ClientOptions, Message, Publication};
@@ -10,6 +11,7 @@ use super::{Failure, Meter, Options};
 use crate::workload::CONTENT_TYPE;
 
 const NEXT_QUEUE: &str = "invoices";
+const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 /// With `--results`, the handler returns its message. Otherwise it publishes that itself.
 ///
@@ -19,7 +21,10 @@ pub async fn run(options: &'static Options, meter: &'static Meter) -> Result<(),
     let connecting = ClientOptions::try_from(options.uri())?.separate_connections();
     let client = Client::connect(connecting).await?;
     let worker = client.worker(options.source());
-    let worker = worker.concurrency(options.prefetch()?);
+    let mut worker = worker.concurrency(options.prefetch()?);
+    if options.time_limit {
+        worker = worker.time_limit(TIME_LIMIT);
+    }
     let invoice_for = |order: &Delivery| {
         meter.handled();
         Message::new(order.body().to_vec()).content_type(CONTENT_TYPE)

@@ -88,6 +88,9 @@ pub struct Options {
     /// `load-publisher`.
     #[arg(long)]
     pub results: bool,
+    /// Give the handler of a worker a time limit. Only for `load-publisher`.
+    #[arg(long)]
+    pub time_limit: bool,
     /// Run as the body of `#[tokio::main]` does, with a `tracing` subscriber at INFO, instead of on one thread.
     #[cfg(feature = "service")]
     #[arg(long)]
