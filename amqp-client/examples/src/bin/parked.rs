@@ -98,7 +98,7 @@ async fn replay(
 }
 
 /// Only an ack deletes one message, so the messages ahead of it are taken too, and go back. A
-/// quorum queue counts that against their delivery limit. A listing therefore comes first, which
+/// quorum queue can count that against their delivery limit. A listing therefore comes first, which
 /// leaves each message that it can copy with a count of at most 1.
 async fn drop_messages(
     client: &Client,
@@ -106,37 +106,41 @@ async fn drop_messages(
     queue: &str,
     id: &str,
 ) -> Result<String, Error> {
-    let mut found = 0;
-    let count = |message: &Delivery| {
-        found += usize::from(has_id(message, id));
+    let mut lines = Vec::new();
+    let look = |message: &Delivery| {
+        lines.extend(has_id(message, id).then(|| describe(message)));
         false
     };
     // A listing fails at its end for a message that cannot be copied, which may be the one to drop.
-    let listed = client.replay(from, queue, count).await;
-    if found == 0 {
+    let listed = client.replay(from, queue, look).await;
+    if lines.is_empty() {
         return listed.and(Err(not_found(from, id)));
     }
 
-    // These go back when they are dropped. An acker holds its message without the body.
+    // An acker holds its message without the body.
     let mut others = Vec::new();
-    let mut lines = Vec::new();
-    while lines.len() < found
+    let mut dropped = 0;
+    while dropped < lines.len()
         && let Some(message) = client.get(from).await?
     {
-        if !has_id(&message, id) {
-            others.push(message.acker());
-        } else if message.ack() == Settled::Sent {
-            lines.push(describe(&message));
+        match has_id(&message, id) {
+            true => dropped += usize::from(message.ack() == Settled::Sent),
+            false => others.push(message.acker()),
         }
     }
-    drop(others);
+    for other in others {
+        other.requeue();
+    }
     client.flush().await?;
 
-    match lines.len() {
+    match dropped {
         0 => Err(Error::other(format!(
             "{from} has listed the message {id:?}, but has not delivered it again"
         ))),
-        dropped => Ok(format!("{}\n{dropped} dropped", lines.join("\n"))),
+        _ => Ok(format!(
+            "{}\n{dropped} dropped",
+            lines[..dropped].join("\n")
+        )),
     }
 }
 
