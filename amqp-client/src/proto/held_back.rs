@@ -152,12 +152,15 @@ impl HeldBack {
     pub(super) fn settled(&mut self, queue: QueueIndex, how: Settle, broker: &Behaviour) {
         let call: u64 = self.calls;
         let is_from_get: bool = queue.0 & QueueIndex::FOR_GET != 0;
+        let is_requeue: bool = how == Settle::Nack { requeue: true };
+        // A discarded requeue would count as a failure, so that is worth a pause for any type.
+        let may_drop: bool = is_requeue && broker.close_costs_more_than_requeue;
         if let Some(commands) = self.commands(queue)
-            && ((is_from_get && commands.is_quorum)
+            && ((is_from_get && (commands.is_quorum || may_drop))
                 || replace(&mut commands.last_call, call) != call)
         {
             commands.settled = commands.settled.wrapping_add(1);
-            if how != (Settle::Nack { requeue: true }) || broker.close_costs_more_than_requeue {
+            if !is_requeue || may_drop {
                 commands.needed = commands.settled;
             }
         }

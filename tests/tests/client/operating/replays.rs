@@ -17,6 +17,8 @@ on_each_stage!(
     looks_at_a_full_queue_drop_no_message,
     a_look_pushes_no_dead_letter_over_a_limit_in_bytes,
     a_look_drops_no_dead_letter_under_a_limit_of_zero,
+    a_look_shows_each_rejected_message_once,
+    a_look_at_a_queue_of_unknown_type_costs_one_delivery_at_most,
 );
 
 pub(super) async fn until_length(client: &Client, queue: &str, length: u64) {
@@ -154,28 +156,54 @@ async fn a_look_shows_each_message_once_whatever_its_priority(stage: Stage) {
 /// Before RabbitMQ 4.3, a dead letter shows no count, so the client has to know the limit.
 async fn a_look_drops_no_dead_letter_under_a_limit_of_zero(stage: Stage) {
     let dead = Queue::with(stage, Quorum, |queue| queue.delivery_limit(0)).await;
-    let message = |number: u32| Message::new(number.to_string());
-    dead_letter(stage, &dead, (0..5).map(message).collect(), 1).await;
+    // The second cannot be told from the first.
+    let numbers = [0, 0, 1, 2, 3];
+    let messages = numbers.map(|number| Message::new(number.to_string()).message_id("same"));
+    dead_letter(stage, &dead, messages.into(), 1).await;
     let client = match stage.version {
         amqp_tests::Version::V4_3 => dead.client().await,
         _ => dead.client_that_knows().await,
     };
     for _ in 0..3 {
-        assert_eq!(look(&dead, &client).await, Vec::from_iter(0..5));
+        assert_eq!(look(&dead, &client).await, numbers);
     }
     assert_eq!(client.metrics().losses, 0);
 }
 
-#[tokio::test]
-async fn a_look_copies_no_rejected_message_under_a_higher_limit() {
-    let stage = Stage::in_memory(amqp_tests::Version::V4_3).await;
-    let dead = Queue::new(stage, Quorum).await;
-    dead_letter(stage, &dead, vec![Message::new("7"); 5], 1).await;
-    let client = dead.client().await;
-    for _ in 0..2 {
-        assert_eq!(look(&dead, &client).await, [7; 5]);
+/// The message that tries the limit comes at once, or behind those that have gone back before.
+async fn a_look_shows_each_rejected_message_once(stage: Stage) {
+    for has_gone_back in [false, true] {
+        let dead = Queue::new(stage, Quorum).await;
+        let message = |number: u32| Message::new(number.to_string());
+        dead_letter(stage, &dead, (0..5).map(message).collect(), 1).await;
+        let mut held = Vec::new();
+        for _ in 0..if has_gone_back { 5 } else { 0 } {
+            held.push(dead.operator.get(&dead.name).await.unwrap().unwrap());
+        }
+        for got in held {
+            got.delivery.requeue().unwrap();
+        }
+        dead.until_ready(5).await;
+
+        let client = dead.client().await;
+        for _ in 0..3 {
+            assert_eq!(look(&dead, &client).await, Vec::from_iter(0..5));
+        }
+        if stage.version == amqp_tests::Version::V4_3 {
+            assert_eq!(client.metrics().published.confirmed, 0);
+        }
     }
-    assert_eq!(client.metrics().published.confirmed, 0);
+}
+
+/// A channel that closes discards the requeues beyond the first 32, and that counts as a failure.
+async fn a_look_at_a_queue_of_unknown_type_costs_one_delivery_at_most(stage: Stage) {
+    let limit = (stage.version != amqp_tests::Version::V4_3).into();
+    let dead = Queue::with(stage, Quorum, |queue| queue.delivery_limit(limit)).await;
+    dead.fill(0..100).await;
+    for _ in 0..2 {
+        let client = dead.client().await;
+        assert_eq!(look(&dead, &client).await, Vec::from_iter(0..100));
+    }
 }
 
 async fn looks_at_a_full_queue_drop_no_message(stage: Stage) {

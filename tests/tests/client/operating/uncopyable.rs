@@ -152,13 +152,16 @@ async fn a_replay_and_a_listing_count_it(broker: &Lowered) {
     let parked = broker.queue(Quorum, |queue| queue, 12, &[0, 6]).await;
     let target = broker.queue(Classic, |queue| queue, 0, &[]).await;
     let client = parked.client().await;
-    // With a delivery count, each message needs a copy to stay.
-    let mut failed = Vec::new();
-    for _ in 0..12 {
-        failed.push(parked.operator.get(&parked.name).await.unwrap().unwrap());
-    }
-    for got in failed {
-        got.delivery.requeue_as_failed().unwrap();
+    // With a delivery count of 2, each message needs a copy to stay.
+    for _ in 0..2 {
+        parked.until_ready(12).await;
+        let mut failed = Vec::new();
+        for _ in 0..12 {
+            failed.push(parked.operator.get(&parked.name).await.unwrap().unwrap());
+        }
+        for got in failed {
+            got.delivery.requeue_as_failed().unwrap();
+        }
     }
 
     for (is_chosen, moved) in [(false, 0), (true, 10)] {

@@ -57,6 +57,11 @@ impl Returning {
             is_too_large: false,
         }
     }
+
+    /// Whether the message has gone back to its queue before, so that its limit is above 0.
+    pub(in crate::client) fn has_survived(&self) -> bool {
+        self.counts.total > 0 && !self.is_new_dead_letter
+    }
 }
 
 impl From<&proto::Delivery> for Returning {
@@ -141,6 +146,7 @@ impl DeliveryLimit {
         self.is_possible()
             && !self.broker.counts_requeues
             && message.is_new_dead_letter
+            && message.counts.total == 1
             && self.way(Occasion::Look, message) == Way::Requeue
     }
 }

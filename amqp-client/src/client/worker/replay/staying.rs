@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::ROUND_BYTES;
 use super::supply::Supply;
 use crate::api::{self, Acker};
-use crate::client::consume::delivery_limit::{DeliveryLimit, Occasion, Way};
+use crate::client::consume::delivery_limit::{DeliveryLimit, Occasion, Returning, Way};
 use crate::client::consume::entrance::Entrance;
 use crate::client::consume::saved_copy::SavedCopy;
 use crate::client::consume::state::ConsumeState;
@@ -29,9 +29,6 @@ const COPY_DEADLINE: Duration = Duration::from_secs(5);
 const COPY_ATTEMPTS: u32 = 2;
 /// The most messages that wait for room.
 const REFUSED_MAX: usize = 4096;
-
-/// A busy channel holds a requeue back, so that the first get can overtake it.
-const GETS_FOR_REQUEUED: usize = 2;
 
 /// How the copies reach their queue.
 enum Route {
@@ -71,7 +68,10 @@ pub(super) struct Staying<'a> {
     publisher: Publisher,
     queue: ShortStr<'static>,
     limit: DeliveryLimit,
-    has_tried_limit: bool,
+    /// Whether it is known if the limit is 0.
+    knows_limit: bool,
+    /// The message that has tried the limit, until it comes again.
+    requeued: Option<api::Delivery>,
     replay: i32,
     /// The messages that still need a copy, oldest first.
     uncopied: Vec<api::Delivery>,
@@ -100,7 +100,8 @@ impl<'a> Staying<'a> {
             publisher: publisher.deadline(COPY_DEADLINE).attempts(COPY_ATTEMPTS),
             queue,
             limit,
-            has_tried_limit: false,
+            knows_limit: false,
+            requeued: None,
             replay,
             uncopied: Vec::new(),
             refused: 0,
@@ -115,39 +116,39 @@ impl<'a> Staying<'a> {
     /// Finds out whether the queue has a delivery limit of 0, before one of `messages` depends on it.
     ///
     /// To copy all rejected messages instead would push many out of a queue with a limit in bytes,
-    /// which looks the same. So one is requeued. If it does not come again, it gets its copy too.
+    /// which looks the same. So one is requeued. If the queue drops it, it gets its copy too.
     pub(super) async fn try_limit(
         &mut self,
-        messages: &mut [api::Delivery],
+        messages: &mut Vec<api::Delivery>,
         supply: &mut Supply<'_>,
     ) -> Result<(), Error> {
-        let limit = self.limit;
-        let is_in_doubt =
-            |message: &api::Delivery| limit.look_needs_limit_above_zero((&**message).into());
-        if self.has_tried_limit {
+        let has_survived = |message: &api::Delivery| Returning::from(&**message).has_survived();
+        self.knows_limit = self.knows_limit || messages.iter().any(has_survived);
+        if self.knows_limit {
             return Ok(());
         }
-        let Some(message) = messages.iter_mut().find(|message| is_in_doubt(message)) else {
+        let is_in_doubt =
+            |message: &api::Delivery| self.limit.look_needs_limit_above_zero((&**message).into());
+        let Some((index, message)) = messages.iter().enumerate().find(|it| is_in_doubt(it.1))
+        else {
             return Ok(());
         };
 
-        self.has_tried_limit = true;
-        supply.receive_all().await?;
-        message.requeue()?;
-        for _ in 0..GETS_FOR_REQUEUED {
-            let is_same = |other: &api::Delivery| {
-                other.redelivered()
-                    && !is_in_doubt(other)
-                    && other.message_id() == message.message_id()
-                    && other.body() == message.body()
-            };
-            if let Some(again) = supply.get_if(is_same).await? {
-                *message = again;
-                return Ok(());
-            }
+        self.knows_limit = true;
+        match supply.try_requeue(message).await? {
+            true => self.requeued = Some(messages.remove(index)),
+            false => self.limit.facts.delivery_limit = Some(0),
         }
-        self.limit.facts.delivery_limit = Some(0);
         Ok(())
+    }
+
+    /// Whether this is the message that has tried the limit, and has been offered already. To take
+    /// its twin for it does no harm.
+    pub(super) fn recognises(&mut self, message: &api::Delivery) -> bool {
+        let is_same = |requeued: &mut api::Delivery| {
+            message.message_id() == requeued.message_id() && message.body() == requeued.body()
+        };
+        self.requeued.take_if(is_same).is_some()
     }
 
     /// Fails if the broker neither confirms nor refuses a copy. Its message is then held.

@@ -34,6 +34,9 @@ const BATCH_MIN: u16 = 4;
 /// went with it, and those would be sent twice.
 const BYTES_UNDER_WAY: usize = 512 << 10;
 
+/// A busy channel holds a requeue back, so that the first get can overtake it.
+const GETS_FOR_REQUEUED: usize = 2;
+
 /// A message, or the error for one that exceeds the client's own limit and stays with the broker.
 pub(super) type Fetched = Result<Delivery, Error>;
 
@@ -115,22 +118,28 @@ impl<'c> Supply<'c> {
         all.flatten().collect()
     }
 
-    /// Gets the next message of the queue, out of turn. Keeps it for a later round unless `is_wanted`
-    /// accepts it.
-    pub(super) async fn get_if(
-        &mut self,
-        is_wanted: impl Fn(&Delivery) -> bool,
-    ) -> Result<Option<Delivery>, Error> {
-        self.send_gets(1).await;
-        match self.receive().await? {
-            Some(Ok(message)) if is_wanted(&message) => return Ok(Some(message)),
-            other => self.reserve.extend(other),
+    /// Requeues a message, and returns whether the queue has kept it. Only the length shows that,
+    /// because the message waits behind those that have gone back before.
+    pub(super) async fn try_requeue(&mut self, message: &Delivery) -> Result<bool, Error> {
+        // A consumer does not learn the length.
+        self.send_gets(self.uses_consumers.into()).await;
+        self.receive_all().await?;
+        message.requeue()?;
+        for _ in 0..GETS_FOR_REQUEUED {
+            let before = self.remaining;
+            self.send_gets(1).await;
+            if let Some(fetched) = self.receive().await? {
+                self.reserve.push_back(fetched);
+                if self.remaining >= before {
+                    return Ok(true);
+                }
+            }
         }
-        Ok(None)
+        Ok(false)
     }
 
     /// Waits until no get is under way.
-    pub(super) async fn receive_all(&mut self) -> Result<(), Error> {
+    async fn receive_all(&mut self) -> Result<(), Error> {
         while !self.gets.is_empty() {
             let fetched = self.receive().await?;
             self.reserve.extend(fetched);
