@@ -35,7 +35,7 @@ pub(super) async fn catch<F: Future>(mut future: Pin<&mut F>) -> Result<F::Outpu
     .await
 }
 
-/// Calls a handler's code. Returns a panic as text.
+/// Calls the application's code. Returns a panic as text.
 #[inline]
 pub(super) fn call<T>(code: impl FnOnce() -> T) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(code)).map_err(|panic| describe(&*panic))

@@ -224,7 +224,10 @@ impl Transfers {
         if let Body::WorkerResult(result) = body {
             worker_results::is_returned(&self.stage, result);
         }
-        let (Some(seen), Body::Message(id)) = (self.next_delivery.take(), body) else {
+        let Some(seen) = self.next_delivery.take() else {
+            return;
+        };
+        let Body::Message(id) = body else {
             return;
         };
         let taker: Option<&Taker> = match &seen.consumer {

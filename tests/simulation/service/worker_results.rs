@@ -152,7 +152,8 @@ fn look_into_queue(stage: &Stage) {
 
 /// Enters a call into the ledger, and returns its number.
 pub(super) fn begin(stage: &Stage, service: usize, reader: u64, delivery: &Arc<Delivery>) -> usize {
-    let (message, weak) = (id_of(delivery.body()), Arc::downgrade(delivery));
+    let message = id_of(delivery.body());
+    let weak = Arc::downgrade(delivery);
     let ledger = &mut *stage.ledger();
     let mut earlier = ledger.calls.all.iter();
     let previous = earlier.rfind(|call| call.delivery.ptr_eq(&weak));
@@ -316,7 +317,8 @@ pub(super) fn check_attempt(stage: &Stage, id: usize, attempt: u32, returns_resu
 pub(super) fn is_written(stage: &Stage, result: ResultId) {
     let ledger = &mut *stage.ledger();
     let call = &mut ledger.calls.all[result.call];
-    let (id, ResultId { index, .. }) = (call.message, result);
+    let id = call.message;
+    let index = result.index;
     stage.note(format_args!(
         "message {id}: result {index} of call {} is written",
         result.call

@@ -3,13 +3,13 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::hash::{BuildHasher, Hash, RandomState};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::client::consume::delivery::Delivery;
+use crate::client::user_code;
 
 /// The application's function for the key of a delivery. Two keys with the same hash only wait for each other.
 pub(super) struct KeyOf(Box<dyn Fn(&Delivery) -> u64 + Send + Sync>);
@@ -18,7 +18,7 @@ impl KeyOf {
     pub(super) fn new<K: Hash>(key: impl Fn(&Delivery) -> K + Send + Sync + 'static) -> Self {
         let hasher = RandomState::new();
         KeyOf(Box::new(move |delivery| {
-            catch_unwind(AssertUnwindSafe(|| hasher.hash_one(key(delivery)))).unwrap_or(0)
+            user_code::call(|| hasher.hash_one(key(delivery))).unwrap_or(0)
         }))
     }
 }

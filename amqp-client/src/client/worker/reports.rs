@@ -90,19 +90,21 @@ impl Reports {
     }
 
     pub(super) fn lost_headers(&self, delivery: &Delivery) {
-        tracing::error!(
-            queue = ?self.queue,
-            message_id = delivery.message_id().map(debug),
-            "a failed message is parked without some of its headers"
-        );
-        self.client.report_loss(&self.queue, None);
+        let text = "a failed message is parked without some of its headers";
+        self.loss(delivery, text);
     }
 
     pub(super) fn lost_results(&self, delivery: &Delivery) {
+        let text = "the worker stops without a confirm for the results of a message that its \
+                    handler has acked";
+        self.loss(delivery, text);
+    }
+
+    fn loss(&self, delivery: &Delivery, text: &'static str) {
         tracing::error!(
             queue = ?self.queue,
             message_id = delivery.message_id().map(debug),
-            "the worker stops without a confirm for the results of a message that its handler has acked"
+            "{text}"
         );
         self.client.report_loss(&self.queue, None);
     }
