@@ -1,5 +1,6 @@
 //! Messages to publish.
 
+use core::fmt::NumBuffer;
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
@@ -210,8 +211,15 @@ impl Message {
     /// `expiration` in whole milliseconds, and must not exceed ten years. With a TTL of zero, the message expires
     /// unless it can be delivered immediately. Streams ignore the TTL.
     #[must_use]
-    pub fn ttl(self, ttl: Duration) -> Self {
-        self.expiration(ttl.as_millis().to_string())
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        let millis = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+        if Duration::from_millis(millis) > MAX_TTL {
+            return self.mark_invalid(Property::Expiration);
+        }
+        let mut digits = NumBuffer::new();
+        let millis = millis.format_into(&mut digits);
+        self.set_string(Property::Expiration, millis.as_bytes());
+        self
     }
 
     /// Sets `expiration` from text. The text must be a number of milliseconds that does not exceed ten years. Any other
@@ -363,6 +371,15 @@ impl Message {
     /// published.
     pub fn invalid_property(&self) -> Option<Property> {
         self.invalid
+    }
+
+    /// Whether the message has the header `CC` or `BCC`, of any type.
+    #[inline]
+    pub(crate) fn has_further_keys(&self) -> bool {
+        let has = |headers: Table<'_>| [CC, BCC].iter().any(|name| headers.contains_key(name));
+        // The search for one byte spares most messages three passes through their headers.
+        (self.properties.headers()).is_some_and(|headers| headers.as_bytes().contains(&b'C'))
+            && self.headers_checked().ok().flatten().is_some_and(has)
     }
 
     /// Decodes the headers. Fails if they are malformed.

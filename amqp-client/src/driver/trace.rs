@@ -5,6 +5,7 @@
 use std::fmt;
 
 use amqp_codec::ShortStr;
+use amqp_codec::content::Property;
 use tracing::field::Empty;
 use tracing::{Level, Span};
 
@@ -244,9 +245,11 @@ pub(crate) const PROCESS_SPAN_LEVEL: Level = match cfg!(feature = "opentelemetry
 
 /// Creates the span for processing a delivery.
 pub(crate) fn process_span(delivery: &proto::Delivery, queue: &ShortStr<'_>) -> Span {
+    if !tracing::level_enabled!(PROCESS_SPAN_LEVEL) {
+        return Span::none();
+    }
     let (exchange, routing_key) = (delivery.exchange(), delivery.routing_key());
     let source = Destination::new(&exchange, &routing_key, queue);
-    let properties = delivery.properties();
     let id = |id| tracing::field::display(OneLine(id));
     let span = tracing::span!(
         PROCESS_SPAN_LEVEL,
@@ -260,8 +263,8 @@ pub(crate) fn process_span(delivery: &proto::Delivery, queue: &ShortStr<'_>) -> 
         messaging.destination.anonymous = is_anonymous(&source).then_some(true),
         messaging.rabbitmq.destination.routing_key = unless_empty(&routing_key),
         messaging.rabbitmq.message.delivery_tag = delivery.tag().number(),
-        messaging.message.id = properties.message_id.as_ref().map(id),
-        messaging.message.conversation_id = properties.correlation_id.as_ref().map(id),
+        messaging.message.id = delivery.message_id().as_ref().map(id),
+        messaging.message.conversation_id = correlation_id(delivery).as_ref().map(id),
         messaging.message.body.size = delivery.body().len(),
         channel = delivery.tag().channel().number,
         "error.type" = Empty,
@@ -283,7 +286,6 @@ pub(crate) fn settle_span(
     }
     let (exchange, routing_key) = (delivery.exchange(), delivery.routing_key());
     let source = Destination::new(&exchange, &routing_key, queue);
-    let properties = delivery.properties();
     tracing::debug_span!(
         "settle",
         otel.name = name(operation, &source),
@@ -295,11 +297,15 @@ pub(crate) fn settle_span(
         messaging.destination.anonymous = is_anonymous(&source).then_some(true),
         messaging.rabbitmq.destination.routing_key = unless_empty(&routing_key),
         messaging.rabbitmq.message.delivery_tag = delivery.tag().number(),
-        messaging.message.id = properties.message_id.as_ref().and_then(unless_empty),
-        messaging.message.conversation_id = properties.correlation_id.as_ref().and_then(unless_empty),
+        messaging.message.id = delivery.message_id().as_ref().and_then(unless_empty),
+        messaging.message.conversation_id = correlation_id(delivery).as_ref().and_then(unless_empty),
         "error.type" = Empty,
         otel.status_code = Empty,
     )
+}
+
+fn correlation_id(delivery: &proto::Delivery) -> Option<ShortStr<'_>> {
+    delivery.short_str(Property::CorrelationId)
 }
 
 /// Returns the name of a span. Omits a destination with a server-generated name, to keep the number of distinct span

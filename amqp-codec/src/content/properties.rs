@@ -246,7 +246,7 @@ fn value_end(flag: u16, values: &[u8], at: usize) -> Option<usize> {
 /// properties.set_header(&"attempt".try_into().unwrap(), &Value::from(1));
 /// assert_eq!(properties.decode().message_id.unwrap(), "order-17");
 /// ```
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Default, PartialEq, Eq)]
 pub struct PropertyBuf {
     flags: u16,
     /// The delivery mode, which is stored outside `bytes`. Many programs set the delivery mode before `content-type`,
@@ -498,6 +498,19 @@ impl PropertyBuf {
             buf.push(self.delivery_mode);
         }
         buf.extend_from_slice(after);
+    }
+}
+
+/// A copy often gets one more property, so it has room for that, as a new buffer has.
+impl Clone for PropertyBuf {
+    #[inline]
+    fn clone(&self) -> Self {
+        let mut bytes = Vec::new();
+        if !self.bytes.is_empty() {
+            bytes = Vec::with_capacity(self.bytes.len().max(INITIAL_CAPACITY));
+            bytes.extend_from_slice(&self.bytes);
+        }
+        Self { bytes, ..*self }
     }
 }
 

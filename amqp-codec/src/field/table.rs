@@ -325,10 +325,15 @@ fn find<'t>(content: &'t [u8], key: &[u8]) -> Option<(&'t [u8], &'t [u8])> {
     let mut rest = content;
     loop {
         let (at_value, name) = short_bytes(rest).ok()?;
-        if name == key {
+        // Names often have a common prefix, and the last byte spares a call of `memcmp`.
+        if name.len() == key.len() && name.last() == key.last() && name == key {
             return Some((rest, at_value));
         }
-        (rest, _) = raw_value(at_value).ok()?;
+        rest = match at_value {
+            // Most values are strings, which then need no jump by their tag.
+            [b'S', string @ ..] => long_bytes(string).ok()?.0,
+            _ => raw_value(at_value).ok()?.0,
+        };
     }
 }
 

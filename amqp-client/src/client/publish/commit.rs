@@ -1,11 +1,11 @@
 //! Turns the end of a transaction into an outcome for each of its messages, so that the same
 //! [decision](super::decision) follows as after a confirm.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_codec::ShortStr;
+use rustc_hash::FxHashSet;
 use tokio::time::Instant;
 
 use super::attempts::{Attempts, Destination};
@@ -25,22 +25,29 @@ const MAX_DESTINATIONS: usize = 256;
 
 /// The exchanges and routing keys of the messages since the last commit.
 #[derive(Default)]
-pub(in crate::client) struct Uncommitted(BTreeSet<(ShortStr<'static>, ShortStr<'static>)>);
+pub(in crate::client) struct Uncommitted {
+    all: FxHashSet<(ShortStr<'static>, ShortStr<'static>)>,
+    /// Most messages have the destination of the one before, which needs no hash.
+    last: Option<(ShortStr<'static>, ShortStr<'static>)>,
+}
 
 impl Uncommitted {
     pub(in crate::client) fn add(&mut self, publication: &Publication) {
-        if self.0.len() < MAX_DESTINATIONS {
-            let (exchange, key) = (&publication.exchange, &publication.routing_key);
-            self.0.insert((exchange.clone(), key.clone()));
+        let (exchange, key) = (&publication.exchange, &publication.routing_key);
+        let is_last =
+            (self.last.as_ref()).is_some_and(|last| last.1 == *key && last.0 == *exchange);
+        if !is_last && self.all.len() < MAX_DESTINATIONS {
+            let last = self.last.insert((exchange.clone(), key.clone()));
+            self.all.insert(last.clone());
         }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.all.is_empty()
     }
 
     pub(in crate::client) fn committed(self, client: &PublishState, committed: &Committed) {
-        for (exchange, key) in &self.0 {
+        for (exchange, key) in &self.all {
             settle(client, (exchange, key), Ok(()));
         }
         for returned in &committed.returned {
@@ -55,9 +62,9 @@ impl Uncommitted {
 
     /// Notes that the channel of the transaction has ended.
     pub(in crate::client) fn failed(&self, client: &PublishState, closed: &Arc<Closed>) {
-        let used = || self.0.iter().map(|(name, _)| name.clone()).collect();
+        let used = || self.all.iter().map(|(name, _)| name.clone()).collect();
         let missing: Vec<ShortStr<'static>> = missed_exchanges(closed, used);
-        for (exchange, key) in &self.0 {
+        for (exchange, key) in &self.all {
             let reason: UnknownReason = match missing.contains(exchange) {
                 true => UnknownReason::Refused(closed.clone()),
                 false => UnknownReason::ChannelClosed(closed.clone()),

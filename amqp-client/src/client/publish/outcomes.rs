@@ -47,6 +47,10 @@ impl<'c> PublishRecord<'c> {
         self.metrics_guard.began()
     }
 
+    pub(in crate::client) fn has_ended(&self) -> bool {
+        self.metrics_guard.has_ended()
+    }
+
     /// Counts and logs the result of the publish, and returns the result for the application.
     #[inline]
     pub(in crate::client) fn end(
@@ -96,19 +100,20 @@ impl<'c> PublishRecord<'c> {
         self.log_copy(latency, "confirmed");
     }
 
-    /// Like [`end`](Self::end), for a publish that gets no confirm.
+    /// Like [`end`](Self::end), for a publish that gets no confirm. Gives the message back.
+    #[inline]
     pub(super) fn end_unconfirmed(
         mut self,
         sent: Result<(), FailureReason>,
         publication: Publication,
-    ) -> Result<(), PublishFailure> {
+    ) -> Result<Publication, PublishFailure> {
         if let Err(reason) = sent {
             self.failed(&reason, &publication);
             return Err(PublishFailure::new(reason, publication));
         }
         let time: Duration = self.metrics_guard.end(PublishEnding::Sent);
         self.log_copy(time, "sent");
-        Ok(())
+        Ok(publication)
     }
 
     /// Counts and logs the publish as failed. Does nothing if its outcome is already recorded.

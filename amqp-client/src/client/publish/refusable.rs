@@ -3,6 +3,8 @@
 //! They are those of `handle_method(#'basic.publish'{}, ...)` in `rabbit_channel.erl`. Its other
 //! checks of a message, of the size and the `user_id`, depend on the broker's settings.
 
+use amqp_codec::content::Property;
+
 use crate::api::DIRECT_REPLY_TO;
 use crate::message::{Message, is_expiration};
 
@@ -10,15 +12,18 @@ use crate::message::{Message, is_expiration};
 const MAX_FURTHER_KEYS: usize = 64;
 
 pub(super) fn has_refusable_property(message: &Message) -> bool {
-    let properties = message.properties();
+    let property = |property| message.encoded_properties().short_str(property);
+    message.has_further_keys() && has_bad_keys(message)
+        || property(Property::Expiration).is_some_and(|millis| !is_expiration(millis.as_bytes()))
+        // The channel of a commit has no consumer for direct replies.
+        || property(Property::ReplyTo) == Some(DIRECT_REPLY_TO)
+}
+
+fn has_bad_keys(message: &Message) -> bool {
     let headers = message.headers_checked().ok().flatten().unwrap_or_default();
-    let has_bad_keys = |name: &&str| match headers.get_array(name) {
+    let is_bad = |name: &&str| match headers.get_array(name) {
         Some(keys) => keys.iter().count() > MAX_FURTHER_KEYS,
         None => headers.contains_key(name),
     };
-
-    ["CC", "BCC"].iter().any(has_bad_keys)
-        || (properties.expiration).is_some_and(|millis| !is_expiration(millis.as_bytes()))
-        // The channel of a commit has no consumer for direct replies.
-        || properties.reply_to == Some(DIRECT_REPLY_TO)
+    ["CC", "BCC"].iter().any(is_bad)
 }

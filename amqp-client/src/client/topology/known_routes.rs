@@ -4,7 +4,8 @@
 //! Routing keys often contain ids, and then never repeat. But a word that is in no binding's key
 //! can only match a wildcard, so keys that differ only in such words get the same answer.
 
-use std::collections::HashMap;
+use amqp_codec::ShortStr;
+use rustc_hash::FxHashMap;
 
 use super::outgoing::words;
 use super::record::Record;
@@ -16,19 +17,22 @@ const MAX_ANSWERS: usize = 4096;
 
 pub(super) struct KnownRoutes<T> {
     /// By their [questions](Self::ask).
-    answers: HashMap<Vec<u8>, T>,
+    answers: FxHashMap<Vec<u8>, T>,
     /// The [revision](Record::revision) of the record that has given them.
     revision: u64,
     /// Kept for its allocation.
     question: Vec<u8>,
+    /// Most messages have the same exchange and routing key as the one before.
+    last: Option<(ShortStr<'static>, ShortStr<'static>, T)>,
 }
 
 impl<T: Clone> KnownRoutes<T> {
     pub(super) fn new() -> Self {
         KnownRoutes {
-            answers: HashMap::new(),
+            answers: FxHashMap::default(),
             revision: 0,
             question: Vec::new(),
+            last: None,
         }
     }
 
@@ -39,19 +43,31 @@ impl<T: Clone> KnownRoutes<T> {
         record: &Record,
         find: impl FnOnce(&Envelope<'_>, &Record) -> T,
     ) -> T {
-        let envelope: Envelope<'_> = Envelope::of(publication);
-        // The default exchange has no bindings, and is quick anyway.
-        if envelope.exchange.is_empty() || envelope.has_further_keys() {
-            return find(&envelope, record);
+        if publication.message.has_further_keys() {
+            return find(&Envelope::of(publication), record);
         }
         if self.revision != record.revision() || self.answers.len() == MAX_ANSWERS {
-            self.answers = HashMap::new();
+            self.answers = FxHashMap::default();
+            self.last = None;
             self.revision = record.revision();
         }
-        self.ask(&envelope, record);
-        if let Some(answer) = self.answers.get(&self.question) {
+        let Publication {
+            exchange,
+            routing_key,
+            ..
+        } = publication;
+        if let Some((last_exchange, last_key, answer)) = &self.last
+            && (last_key, last_exchange) == (routing_key, exchange)
+        {
             return answer.clone();
         }
+
+        self.ask(publication, record);
+        if let Some(answer) = self.answers.get(&self.question) {
+            self.last = Some((exchange.clone(), routing_key.clone(), answer.clone()));
+            return answer.clone();
+        }
+        let envelope = Envelope::of(publication);
         let answer: T = find(&envelope, record);
         if !envelope.has_met_headers_exchange.get() {
             self.answers.insert(self.question.clone(), answer.clone());
@@ -60,13 +76,19 @@ impl<T: Clone> KnownRoutes<T> {
     }
 
     /// Writes down the exchange, and what matters of the routing key.
-    fn ask(&mut self, envelope: &Envelope<'_>, record: &Record) {
+    fn ask(&mut self, publication: &Publication, record: &Record) {
+        let exchange = publication.exchange.as_bytes();
+        let routing_key = publication.routing_key.as_bytes();
         let question: &mut Vec<u8> = &mut self.question;
         question.clear();
-        question.extend(envelope.exchange.len().to_le_bytes());
-        question.extend(envelope.exchange.as_bytes());
+        question.extend(exchange.len().to_le_bytes());
+        // The default exchange has no bindings, and the whole key names a queue.
+        if exchange.is_empty() {
+            return question.extend(routing_key);
+        }
+        question.extend(exchange);
         // No word contains a dot, so the dots keep them apart.
-        for word in words(envelope.routing_key.as_bytes()) {
+        for word in words(routing_key) {
             let is_known: bool = record.has_word(word);
             question.extend([b'.', is_known.into()]);
             if is_known {
@@ -85,7 +107,7 @@ mod tests {
     use crate::client::topology::description::Topology;
     use crate::client::topology::key::Key;
     use crate::client::topology::routing::{COMPARISONS, Purpose};
-    use crate::declare::{Binding, ExchangeDeclare, ExchangeKind};
+    use crate::declare::{Binding, ExchangeDeclare, ExchangeKind, QueueDeclare};
     use crate::message::Message;
 
     fn declare(record: &mut Record, topology: Topology) {
@@ -110,6 +132,9 @@ mod tests {
     }
 
     fn passed(message: &Envelope<'_>, record: &Record) -> Vec<Key> {
+        if message.exchange.is_empty() {
+            return message.queues(record);
+        }
         let bindings = message.bindings(record, Purpose::Publish);
         bindings.into_iter().map(|(binding, _)| binding).collect()
     }
@@ -119,7 +144,7 @@ mod tests {
         fn a_known_route_is_the_one_in_the_record(steps in prop::collection::vec((
             0..12_u8,
             // Two names have the same length, so that only their letters tell them apart.
-            select(vec!["direct", "topic", "headers", "absent"]),
+            select(vec!["direct", "topic", "headers", "absent", ""]),
             prop::collection::vec(select(vec!["a", "b", "", "*", "#"]), 0..3),
         ), 0..120)) {
             let (mut record, mut known) = (record(), KnownRoutes::new());
@@ -136,6 +161,7 @@ mod tests {
                     0 => declare(&mut record, Topology::new().binding(binding)),
                     1 => record.assume(vec![onward]),
                     2 => drop(record.forget(&Key::of_binding(&binding))),
+                    3 if !key.is_empty() => declare(&mut record, Topology::new().queue(QueueDeclare::new(&*key))),
                     _ => {}
                 }
                 let publication = Publication::new(exchange, &*key, message).unwrap();

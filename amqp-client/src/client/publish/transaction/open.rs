@@ -211,7 +211,9 @@ impl Open {
             .message
             .check_for_confirms(connection.negotiated());
         checked.map_err(FailureReason::Invalid)?;
-        self.held.push(publication, origin)
+        self.held.check_room()?;
+        self.held.push(publication.clone(), origin);
+        Ok(())
     }
 
     /// Returns why a later message of the transaction was not sent. A channel does not outlive its

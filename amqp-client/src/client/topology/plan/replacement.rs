@@ -45,7 +45,7 @@ impl Plan {
     /// Forgets the name of a queue, and unbinds it. Otherwise it would make the broker nack
     /// messages, and would fill without a reader if it returned with its node.
     pub(super) fn abandon(&mut self, queue: &Key, now: Instant) {
-        let Some(name) = self.record.get_mut(queue).and_then(|node| node.name.take()) else {
+        let Some(name) = self.record.take_name(queue) else {
             return;
         };
         let bindings: Vec<(Key, Arc<Item>)> = self
