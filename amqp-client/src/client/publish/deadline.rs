@@ -8,7 +8,10 @@ use tokio::time::{Instant, timeout_at};
 
 /// Like [`timeout_at`], but makes no timer for a step that is ready at once. Returns `None` if the
 /// deadline comes first.
-pub(super) async fn before<F: Future>(until: Instant, mut step: Pin<&mut F>) -> Option<F::Output> {
+pub(in crate::client) async fn before<F: Future>(
+    until: Instant,
+    mut step: Pin<&mut F>,
+) -> Option<F::Output> {
     match poll_once(step.as_mut()).await {
         Poll::Ready(output) => Some(output),
         Poll::Pending => timeout_at(until, step).await.ok(),

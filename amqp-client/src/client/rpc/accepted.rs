@@ -1,10 +1,10 @@
 //! Which requests the broker is known to accept. No method tells its limit for the size of a message.
 
-use std::collections::HashSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use amqp_codec::ShortStr;
 use amqp_codec::content::Property;
+use rustc_hash::FxHashSet;
 
 use crate::message::{Message, Publication};
 use crate::mutex::Mutex;
@@ -19,7 +19,7 @@ const MAX_EXCHANGES: usize = 4096;
 pub(super) struct Accepted {
     size: AtomicUsize,
     user_id: Mutex<Option<ShortStr<'static>>>,
-    exchanges: Mutex<HashSet<ShortStr<'static>>>,
+    exchanges: Mutex<FxHashSet<ShortStr<'static>>>,
 }
 
 impl Accepted {
@@ -28,7 +28,7 @@ impl Accepted {
         let user_id = request.encoded_properties().short_str(Property::UserId);
         request.body().len() <= self.size.load(Ordering::Relaxed).max(SMALL)
             && user_id.is_none_or(|id| self.user_id.lock().as_ref().is_some_and(|it| *it == id))
-            && !has_bad_routing_keys(request)
+            && !(request.has_further_keys() && has_bad_routing_keys(request))
             && self.covers_exchange(exchange)
     }
 

@@ -12,6 +12,7 @@ use super::accepted::Accepted;
 use super::channel::{PendingReply, RequestChannel};
 use crate::api::{self, Confirm, DIRECT_REPLY_TO};
 use crate::client::publish::attempts::{Attempts, Next};
+use crate::client::publish::deadline::before;
 use crate::client::publish::decision::Policy;
 use crate::client::publish::failure::{FailureReason, check_names};
 use crate::client::publish::outcomes::PublishRecord;
@@ -121,7 +122,7 @@ impl Requester {
         TooLong: From<Q::Error>,
     {
         let id = self.client.ids.next();
-        let message = message.reply_to(DIRECT_REPLY_TO).correlation_id(&id);
+        let message = message.correlation_id(&id).reply_to(DIRECT_REPLY_TO);
         let mut invalid = None;
         let mut request = Publication {
             exchange: owned("exchange", self.exchange.as_str(), &mut invalid),
@@ -209,7 +210,9 @@ impl Requester {
             None => later.await,
         };
         let reply = reply.ok_or_else(|| RequestFailure::NoReply(channel.channel.close_reason()))?;
-        record.confirmed();
+        if !record.has_ended() {
+            record.confirmed();
+        }
         Ok(Some(reply))
     }
 
@@ -219,9 +222,9 @@ impl Requester {
         until: Instant,
     ) -> Result<Opened<RequestChannel>, Error> {
         let operation = Operation::Reply(MethodId::CHANNEL_OPEN);
-        timeout_at(until, self.channel_for(request))
+        before(until, pin!(self.channel_for(request)))
             .await
-            .unwrap_or_else(|_| Err(Error::timeout(operation, self.deadline)))
+            .unwrap_or_else(|| Err(Error::timeout(operation, self.deadline)))
     }
 
     /// Returns the shared channel, or a new one if the broker may refuse the request.
@@ -229,7 +232,8 @@ impl Requester {
         let open = |route: Route<'static>, accepted: Arc<Accepted>| {
             let (connections, ids) = (self.client.connections.clone(), self.client.ids.clone());
             let open = move |pool| RequestChannel::open(pool, accepted.clone(), ids.next());
-            async move { connections.on_connection(route, open).await }
+            // The box keeps the future of each request small.
+            Box::pin(async move { connections.on_connection(route, open).await })
         };
         if self.client.route_for(request) == Route::SpareConnection {
             return open(Route::SpareConnection, Arc::default())
@@ -261,10 +265,9 @@ impl fmt::Debug for Requester {
 
 /// Fails if the server has marked its reply as an error.
 fn check_reply(reply: api::Delivery) -> Result<api::Delivery, RequestFailure> {
-    let headers = reply.headers().unwrap_or_default();
     // RobustMQ turns each value into a text.
     let as_bool = |value: Value<'_>| value.as_bool().or_else(|| value.as_str()?.parse().ok());
-    if headers.get(REQUEST_FAILED).and_then(as_bool) == Some(true) {
+    if reply.header(REQUEST_FAILED).and_then(as_bool) == Some(true) {
         let error: String = String::from_utf8_lossy(reply.body()).into_owned();
         return Err(RequestFailure::Failed(error));
     }

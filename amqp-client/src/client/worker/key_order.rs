@@ -79,10 +79,10 @@ pub(super) struct Turn {
 
 impl Turn {
     /// Waits for the turn, and runs `work`, unless the broker has taken the delivery back meanwhile.
-    pub(super) async fn run<F: Future<Output = bool>>(
+    pub(super) async fn run<W: Future<Output = ()>, F: Future<Output = bool>>(
         self,
         delivery: &Delivery,
-        work: impl Future<Output = ()>,
+        work: impl FnOnce() -> W,
         has_stopped: impl Fn() -> F,
     ) {
         let earlier = match self.earlier {
@@ -98,7 +98,7 @@ impl Turn {
         if earlier == Some(End::WentBack) {
             delivery.give_up();
         } else if delivery.is_outstanding() {
-            work.await;
+            work().await;
         }
         let end = match delivery.was_requeued() && has_stopped().await {
             true => End::WentBack,
@@ -136,12 +136,12 @@ mod tests {
             let [first, second, third] = [(); 3].map(|()| turns.take(&delivery));
             match is_aborted {
                 true => drop(first),
-                false => first.run(&delivery, async {}, || async { true }).await,
+                false => first.run(&delivery, || async {}, || async { true }).await,
             }
 
             let mut handled = 0;
             for turn in [second, third] {
-                turn.run(&delivery, async { handled += 1 }, || async { true })
+                turn.run(&delivery, || async { handled += 1 }, || async { true })
                     .await;
             }
             assert_eq!(handled, if is_aborted { 0 } else { 2 });

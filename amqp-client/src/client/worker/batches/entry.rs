@@ -2,38 +2,76 @@
 
 use std::sync::Arc;
 
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tracing::Span;
 
 use crate::client::consume::delivery::Delivery;
+use crate::client::worker::attempts::succeed;
+use crate::client::worker::concurrency::Permit;
 use crate::client::worker::failure::Failed;
+use crate::client::worker::retries::Failures;
 
-/// Dropping an entry ends the task of its message, which then settles nothing.
+/// Dropping an entry ends the work on its message, and settles nothing.
 pub(super) struct Entry {
     pub(super) delivery: Arc<Delivery>,
     pub(super) span: Span,
     pub(super) added: Instant,
-    result: oneshot::Sender<Result<(), Failed>>,
+    owner: Owner,
 }
 
-pub(super) struct Receipt(oneshot::Receiver<Result<(), Failed>>);
+/// Who acts on the result of an entry.
+pub(super) enum Owner {
+    /// The message has not failed yet, and so has no task.
+    Settler(Arc<Settler>, Permit),
+    Task(oneshot::Sender<Result<(), Failed>>),
+}
+
+/// Acks a message, or asks for a task.
+pub(super) struct Settler {
+    pub(super) failed: mpsc::UnboundedSender<FailedMessage>,
+    pub(super) failures: Arc<Failures>,
+}
+
+/// A message that needs a task.
+pub(super) struct FailedMessage {
+    pub(super) delivery: Arc<Delivery>,
+    pub(super) span: Span,
+    /// How often the message has failed before this delivery.
+    pub(super) retried: i64,
+    /// The failure of this delivery, if it has had its first attempt.
+    pub(super) failed: Option<Failed>,
+    pub(super) _permit: Permit,
+}
 
 impl Entry {
-    pub(super) fn new(delivery: Arc<Delivery>, span: Span) -> (Entry, Receipt) {
-        let (result, receiver) = oneshot::channel();
-        let entry = Entry {
+    pub(super) fn new(delivery: Arc<Delivery>, span: Span, owner: Owner) -> Self {
+        Entry {
             delivery,
             span,
             added: Instant::now(),
-            result,
-        };
-        (entry, Receipt(receiver))
+            owner,
+        }
     }
 
     pub(super) fn end(self, result: Result<(), Failed>) {
-        // The task of the message is gone only if the worker was dropped.
-        let _ = self.result.send(result);
+        // A send fails only if the worker was dropped.
+        match (self.owner, result) {
+            (Owner::Settler(settler, _permit), Ok(())) => {
+                let _entered = self.span.enter();
+                succeed(&self.delivery, &settler.failures);
+            }
+            (Owner::Settler(settler, permit), Err(failed)) => {
+                let _ = settler.failed.send(FailedMessage {
+                    delivery: self.delivery,
+                    span: self.span,
+                    retried: 0,
+                    failed: Some(failed),
+                    _permit: permit,
+                });
+            }
+            (Owner::Task(task), result) => _ = task.send(result),
+        }
     }
 
     /// Leaves the message to the next worker. That worker would not get a stream's message, so such
@@ -49,12 +87,5 @@ impl Entry {
 impl AsRef<Delivery> for Entry {
     fn as_ref(&self) -> &Delivery {
         &self.delivery
-    }
-}
-
-impl Receipt {
-    /// Returns `None` if the entry was dropped.
-    pub(super) async fn result(self) -> Option<Result<(), Failed>> {
-        self.0.await.ok()
     }
 }

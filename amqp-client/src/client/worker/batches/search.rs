@@ -4,13 +4,15 @@
 //! message. A message that then fails alone is *doubtful*. Its failure counts only if the next call
 //! succeeds.
 
+use std::collections::VecDeque;
+
 use super::entry::Entry;
 use crate::client::worker::failure::Failed;
 
 pub(super) struct Search {
-    /// The parts that have not been tried. The earliest is at the end.
-    parts: Vec<Vec<Entry>>,
     doubtful: Option<Doubtful>,
+    /// The parts that have not been tried. A dropped worker requeues them in this order.
+    parts: VecDeque<Vec<Entry>>,
 }
 
 struct Doubtful {
@@ -21,14 +23,14 @@ struct Doubtful {
 impl Search {
     pub(super) fn new(batch: Vec<Entry>) -> Self {
         Search {
-            parts: vec![batch],
             doubtful: None,
+            parts: VecDeque::from([batch]),
         }
     }
 
     /// The part can be empty, and can have messages that are settled by now.
     pub(super) fn next_part(&mut self) -> Option<Vec<Entry>> {
-        self.parts.pop()
+        self.parts.pop_front()
     }
 
     pub(super) fn has_parts(&self) -> bool {
@@ -66,13 +68,14 @@ impl Search {
     fn halve(&mut self, mut part: Vec<Entry>) {
         drop_settled(&mut part);
         let later = part.split_off(part.len() / 2);
-        self.parts.extend([later, part]);
+        self.parts.push_front(later);
+        self.parts.push_front(part);
     }
 
     /// Leaves `part` and all other messages to the next worker, in their order.
     pub(super) fn give_up(&mut self, part: Vec<Entry>, failed: &Failed) {
         let doubtful = self.doubtful.take().map(|doubtful| doubtful.entry);
-        let later = self.parts.drain(..).rev().flatten();
+        let later = self.parts.drain(..).flatten();
         let mut rest = doubtful.into_iter().chain(part).chain(later).collect();
         drop_settled(&mut rest);
         rest.into_iter().for_each(|entry| entry.give_up(failed));

@@ -28,6 +28,12 @@ impl Waiting {
         }
     }
 
+    pub(super) fn try_next(&mut self) -> Option<Entry> {
+        self.first
+            .pop_front()
+            .or_else(|| self.later.try_recv().ok())
+    }
+
     /// The entries that wait now, in their order.
     pub(super) fn all(&mut self) -> &mut VecDeque<Entry> {
         while let Ok(entry) = self.later.try_recv() {

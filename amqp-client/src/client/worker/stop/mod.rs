@@ -4,8 +4,8 @@
 //!    twice against its delivery limit.
 //! 2. Tell the tasks, through the [`StopSignal`]. They wait for no further retry, and give up a
 //!    publish that the broker keeps refusing.
-//! 3. End the dispatcher, which hands over the tasks that still run.
-//! 4. Wait for these tasks, and then for the end of the consumer.
+//! 3. End the dispatcher, which hands over its tasks.
+//! 4. Wait for the deliveries in progress, and then for the end of the consumer.
 //!
 //! If the future of the worker is dropped, the first two steps are the same, and the tasks are then
 //! aborted. Nothing wakes the dispatcher before the tasks, so that they can give their messages
@@ -19,11 +19,13 @@ use std::panic::resume_unwind;
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinHandle;
 
 use self::signal::Phase;
 pub(in crate::client) use self::signal::StopSignal;
 pub(in crate::client) use self::start::start_unless_stopped;
+use super::concurrency::InProgress;
+use super::task_pool::Tasks;
 use crate::client::consume::subscription::Subscription;
 use crate::error::Error;
 
@@ -31,9 +33,9 @@ use crate::error::Error;
 pub(super) struct Running {
     pub(super) subscription: Subscription,
     pub(super) signal: Arc<StopSignal>,
-    /// Spawns a task for each delivery, and returns those that still run. Aborting the dispatcher
-    /// aborts its tasks.
-    pub(super) dispatcher: JoinHandle<JoinSet<()>>,
+    pub(super) in_progress: Arc<InProgress>,
+    /// Starts each delivery, and returns their tasks. Aborting the dispatcher aborts these too.
+    pub(super) dispatcher: JoinHandle<Tasks>,
     /// The dispatcher returns when this is closed.
     pub(super) dispatching: oneshot::Receiver<()>,
 }
@@ -55,7 +57,10 @@ impl Running {
                 None => (&mut self.dispatcher).await,
             };
             match ended {
-                Ok(mut tasks) => while tasks.join_next().await.is_some() {},
+                Ok(tasks) => {
+                    self.in_progress.all_are_over().await;
+                    tasks.shut_down().await;
+                }
                 Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
                 // The runtime is shutting down.
                 Err(_) => {}

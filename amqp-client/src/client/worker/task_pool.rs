@@ -1,0 +1,164 @@
+//! Runs each delivery in a task of its own, and keeps that task for a later delivery.
+//!
+//! A task has room for the handler's future and for a retry, so a new one for each delivery would
+//! cost as much as receiving the delivery. There are never more tasks than permits were in use at
+//! one time.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Poll, Waker};
+
+use slab::Slab;
+use tokio::task::{AbortHandle, JoinSet};
+
+use super::concurrency::Permit;
+use crate::client::consume::delivery::Delivery;
+use crate::mutex::Mutex;
+
+/// Begins the work on a delivery, and keeps the permit until that is over. The box keeps the
+/// dispatcher from being generic: see `boxed`.
+pub(in crate::client) type Start = Box<dyn FnMut(&mut Tasks, Delivery, Permit) + Send>;
+
+/// Dropping the tasks aborts them in the order of their deliveries, which a quorum queue then gets
+/// back in that order.
+#[derive(Default)]
+pub(in crate::client) struct Tasks {
+    all: JoinSet<()>,
+    /// For each task, the number of its latest job.
+    jobs: Slab<(u64, AbortHandle)>,
+    started: u64,
+}
+
+/// Where a task gets its next job.
+struct Inbox<J> {
+    /// The task's index in [`Tasks::jobs`].
+    index: usize,
+    job: Mutex<Option<(J, Permit)>>,
+    /// That of the task itself, which never changes.
+    waker: Waker,
+}
+
+type Idle<J> = Mutex<Vec<Arc<Inbox<J>>>>;
+
+/// Calls `prepare` for each delivery, in their order, and passes the job that it returns to `run`
+/// in a task.
+pub(in crate::client) fn in_tasks<J, F>(
+    mut prepare: impl FnMut(Delivery) -> J + Send + 'static,
+    run: impl Fn(J) -> F + Clone + Send + 'static,
+) -> Start
+where
+    J: Send + 'static,
+    F: Future<Output = ()> + Send + 'static,
+{
+    let idle = Arc::<Idle<J>>::default();
+    Box::new(move |tasks, delivery, permit| {
+        let job = (prepare(delivery), permit);
+        tasks.started += 1;
+        let task = idle.lock().pop();
+        match task {
+            Some(inbox) => {
+                if let Some((number, _)) = tasks.jobs.get_mut(inbox.index) {
+                    *number = tasks.started;
+                }
+                *inbox.job.lock() = Some(job);
+                inbox.waker.wake_by_ref();
+            }
+            None => tasks.spawn(|index| serve(index, job, run.clone(), idle.clone())),
+        }
+    })
+}
+
+async fn serve<J, F: Future<Output = ()>>(
+    index: usize,
+    (mut job, mut permit): (J, Permit),
+    run: impl Fn(J) -> F,
+    idle: Arc<Idle<J>>,
+) {
+    let inbox = Arc::new(Inbox {
+        index,
+        job: Mutex::new(None),
+        waker: poll_fn(|cx| Poll::Ready(cx.waker().clone())).await,
+    });
+    loop {
+        run(job).await;
+
+        idle.lock().push(inbox.clone());
+        // The dispatcher now finds this task, and so spawns no other.
+        drop(permit);
+        let next = poll_fn(|_| inbox.job.lock().take().map_or(Poll::Pending, Poll::Ready));
+        (job, permit) = next.await;
+    }
+}
+
+impl Tasks {
+    fn spawn<F: Future<Output = ()> + Send + 'static>(&mut self, task: impl FnOnce(usize) -> F) {
+        // Only a panic ends a task.
+        while self.all.try_join_next().is_some() {
+            self.jobs.retain(|_, (_, task)| !task.is_finished());
+        }
+        let entry = self.jobs.vacant_entry();
+        let task = self.all.spawn(task(entry.key()));
+        entry.insert((self.started, task));
+    }
+
+    /// Waits until the tasks are dropped, and the handler with them. They must be idle.
+    pub(super) async fn shut_down(mut self) {
+        self.all.shutdown().await;
+    }
+}
+
+impl Drop for Tasks {
+    fn drop(&mut self) {
+        let mut jobs = Vec::from_iter(self.jobs.drain());
+        jobs.sort_unstable_by_key(|(number, _)| *number);
+        jobs.iter().for_each(|(_, task)| task.abort());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use tokio::sync::mpsc;
+    use tokio::task::yield_now;
+
+    use super::*;
+    use crate::client::worker::concurrency::InProgress;
+    use crate::message::Message;
+
+    /// Reports the body of its delivery when it is dropped.
+    struct Job(Delivery, mpsc::UnboundedSender<Vec<u8>>);
+
+    impl Drop for Job {
+        fn drop(&mut self) {
+            self.1.send(self.0.body().to_vec()).unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn tasks_are_used_again_and_are_aborted_in_the_order_of_their_deliveries() {
+        let (report, mut dropped) = mpsc::unbounded_channel();
+        let run = |job: Job| async move {
+            if job.0.body() != b"quick" {
+                pending().await
+            }
+            drop(job);
+        };
+        let mut start = in_tasks(move |delivery| Job(delivery, report.clone()), run);
+        let (mut tasks, in_progress) = (Tasks::default(), Arc::<InProgress>::default());
+        for bodies in [["quick"; 3], ["1", "2", "3"]] {
+            for body in bodies {
+                let delivery = Delivery::builder(Message::new(body)).build().unwrap();
+                start(&mut tasks, delivery, in_progress.add());
+            }
+            yield_now().await;
+        }
+        assert_eq!((tasks.all.len(), in_progress.count()), (3, 3));
+
+        drop(tasks);
+        in_progress.all_are_over().await;
+        for body in ["quick", "quick", "quick", "1", "2", "3"] {
+            assert_eq!(dropped.try_recv().unwrap(), body.as_bytes());
+        }
+    }
+}
