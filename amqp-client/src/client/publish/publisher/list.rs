@@ -54,6 +54,10 @@ pub(super) struct Lent {
 }
 
 impl Common {
+    pub(super) fn until(&self) -> Instant {
+        self.began + self.options.deadline
+    }
+
     fn entry(&self, number: u64, publication: Publication, origin: IdOrigin) -> Entry {
         let client = &self.client;
         let options = &self.options;
@@ -112,7 +116,7 @@ impl Kept {
     pub(super) fn until(&self) -> Instant {
         match self {
             Kept::Entry(entry) => entry.publish.attempts.until,
-            Kept::Lent(lent) => lent.common.began + lent.common.options.deadline,
+            Kept::Lent(lent) => lent.common.until(),
         }
     }
 

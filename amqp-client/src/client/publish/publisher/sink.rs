@@ -1,6 +1,6 @@
 //! A `Sink` and `Stream` adapter for a publisher.
 
-use std::collections::BTreeMap;
+use std::panic::resume_unwind;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker, ready};
@@ -8,10 +8,12 @@ use std::task::{Context, Poll, Wake, Waker, ready};
 use amqp_codec::content::Property;
 use futures_core::Stream;
 use futures_sink::Sink;
-use tokio::task::JoinSet;
+use slab::Slab;
 use tracing::Instrument;
 
 use super::Publisher;
+use super::in_flight::InFlight;
+use super::lane::Lane;
 use crate::client::publish::failure::{FailureReason, NotSentReason, PublishFailure, Published};
 use crate::client::publish::prepare::id_origin;
 use crate::driver::{Patience, Yielding};
@@ -52,20 +54,25 @@ use crate::mutex::Mutex;
 /// publisher also yields the outcomes in that order.
 #[must_use = "a sink publishes only the messages that are sent into it"]
 pub struct PublishSink {
-    publisher: Publisher,
+    publisher: Arc<Publisher>,
     concurrency: usize,
-    running: JoinSet<(u64, Result<Published, PublishFailure>)>,
-    /// The message of each task, by its number. If the runtime drops the task, the program still gets it back.
-    copies: BTreeMap<u64, Publication>,
+    in_flight: InFlight<Outcome>,
+    /// The number and the message of each publish in flight, by its index there. If the runtime
+    /// drops the publish, the program still gets the message back.
+    copies: Slab<(u64, Publication)>,
     /// The outcomes that the program has not read.
-    outcomes: BTreeMap<u64, Result<Published, PublishFailure>>,
-    next_number: u64,
+    outcomes: Lane<Outcome>,
+    /// How many messages the sink has got, and how many outcomes it has yielded.
+    started: u64,
+    yielded: u64,
     wakers: Arc<Wakers>,
     is_closed: bool,
     /// Sender and reader can be two tasks.
     sender_yielding: Yielding,
     reader_yielding: Yielding,
 }
+
+type Outcome = Result<Published, PublishFailure>;
 
 /// The wakers to notify when a publish completes. The sender is the task that polls the `Sink`, and the reader is the
 /// task that polls the `Stream`.
@@ -97,14 +104,16 @@ impl Publisher {
     /// Returns a sink that publishes messages, at most `concurrency` at the same time. The sink is
     /// also a stream that yields the outcome of each message.
     pub fn sink(&self, concurrency: usize) -> PublishSink {
+        let wakers = Arc::<Wakers>::default();
         PublishSink {
-            publisher: self.clone(),
+            publisher: Arc::new(self.clone()),
             concurrency: concurrency.max(1),
-            running: JoinSet::new(),
-            copies: BTreeMap::new(),
-            outcomes: BTreeMap::new(),
-            next_number: 0,
-            wakers: Arc::default(),
+            in_flight: InFlight::new(&self.client.connections.runtime, wakers.clone().into()),
+            copies: Slab::new(),
+            outcomes: Lane::new(),
+            started: 0,
+            yielded: 0,
+            wakers,
             is_closed: false,
             sender_yielding: Yielding::default(),
             reader_yielding: Yielding::default(),
@@ -120,71 +129,78 @@ impl PublishSink {
         })
     }
 
-    fn start(&mut self, mut publication: Publication) {
+    /// Returns the outcome if the publish has ended at once.
+    fn start(&mut self, number: u64, mut publication: Publication) -> Poll<Outcome> {
         let (publisher, client) = (self.publisher.clone(), &self.publisher.client);
         let message = &mut publication.message;
         let origin: IdOrigin = id_origin(message);
         if origin == IdOrigin::New {
             message.set_string(Property::MessageId, client.ids.next().as_bytes());
         }
-        let number: u64 = self.next_number;
-        self.next_number += 1;
         if client.connections.check_runtime().is_err() {
             let reason = FailureReason::NotSent(NotSentReason::ClientClosed);
-            self.outcomes
-                .insert(number, Err(PublishFailure::new(reason, publication)));
-            return;
+            return Poll::Ready(Err(PublishFailure::new(reason, publication)));
         }
+
         let copy: Publication = publication.clone();
-        let publish = async move { (number, publisher.run(publication, None, origin).await) };
-        let mut publish = Box::pin(publish.in_current_span());
-        // Tasks start in any order, so the first poll happens here.
+        let publish = async move { publisher.run(publication, None, origin).await };
+        let slot = self.copies.vacant_entry();
         let _entered = client.connections.runtime.enter();
-        match (publish.as_mut()).poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready((_, outcome)) => drop(self.outcomes.insert(number, outcome)),
-            Poll::Pending => {
-                self.copies.insert(number, copy);
-                self.running.spawn(publish);
-            }
+        let polled = (self.in_flight).start(slot.key(), Box::pin(publish.in_current_span()));
+        if polled.is_pending() {
+            slot.insert((number, copy));
         }
+        polled
     }
 
-    /// Moves the results of completed publishes to `outcomes`. Also registers a waker, so that the sender and the
-    /// reader are woken when the next publish completes.
+    /// Moves the results of completed publishes to `outcomes`.
     fn collect(&mut self) {
-        let waker = Waker::from(self.wakers.clone());
-        let mut cx = Context::from_waker(&waker);
-        while let Poll::Ready(Some(ended)) = self.running.poll_join_next(&mut cx) {
-            match ended {
-                Ok((number, outcome)) => {
-                    self.copies.remove(&number);
-                    self.outcomes.insert(number, outcome);
+        while let Poll::Ready(ended) = self.in_flight.next_ended() {
+            let Some((index, result)) = ended else {
+                for (number, copy) in self.copies.drain() {
+                    self.outcomes.insert(number, abandoned(copy));
                 }
+                return;
+            };
+            let (number, copy) = self.copies.remove(index);
+            match result {
+                Ok(outcome) => self.outcomes.insert(number, outcome),
                 // The `on_unroutable` callback panicked. Propagates the panic, as `Publisher::publish` does.
-                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                // The runtime of the client has ended.
-                Err(_) => {}
+                Err(panic) => {
+                    self.outcomes.insert(number, abandoned(copy));
+                    resume_unwind(panic);
+                }
             }
-        }
-        while self.running.is_empty()
-            && let Some((number, copy)) = self.copies.pop_first()
-        {
-            self.outcomes.insert(
-                number,
-                Err(PublishFailure::new(FailureReason::abandoned(), copy)),
-            );
         }
     }
 
-    /// Waits until the number of running publishes is below `fewer_than`.
+    /// Waits until the number of publishes in flight is below `fewer_than`.
     fn poll_running(&mut self, fewer_than: usize, cx: &Context<'_>) -> Poll<Result<(), !>> {
-        store_waker(&self.wakers.sender, cx.waker());
-        self.collect();
-        match self.running.len() < fewer_than {
+        if self.copies.len() >= fewer_than {
+            store_waker(&self.wakers.sender, cx.waker());
+            self.collect();
+        }
+        match self.copies.len() < fewer_than {
             true => Poll::Ready(Ok(())),
             false => Poll::Pending,
         }
     }
+
+    fn next_outcome(&mut self) -> Poll<Option<Outcome>> {
+        let is_ordered: bool = self.publisher.options.policy.keeps_order;
+        match self.outcomes.first() {
+            Some(number) if !is_ordered || number == self.yielded => {
+                self.yielded += 1;
+                Poll::Ready(self.outcomes.take_first())
+            }
+            None if self.is_closed && self.copies.is_empty() => Poll::Ready(None),
+            Some(_) | None => Poll::Pending,
+        }
+    }
+}
+
+fn abandoned(copy: Publication) -> Outcome {
+    Err(PublishFailure::new(FailureReason::abandoned(), copy))
 }
 
 impl Sink<Publication> for PublishSink {
@@ -197,14 +213,11 @@ impl Sink<Publication> for PublishSink {
     }
 
     fn start_send(mut self: Pin<&mut Self>, publication: Publication) -> Result<(), !> {
-        let unread = self.outcomes.len();
-        self.start(publication);
-        // If the reader last polled while the `JoinSet` was empty, no waker may be registered. `collect` registers the
-        // waker, so that the reader is woken when the new publish completes.
-        self.collect();
-        // The publish may have ended on another thread before `collect` registered the waker. In that case nothing has
-        // woken the reader yet.
-        if self.outcomes.len() > unread {
+        let number = self.started;
+        let polled = self.start(number, publication);
+        self.started += 1;
+        if let Poll::Ready(outcome) = polled {
+            self.outcomes.insert(number, outcome);
             self.wakers.wake_by_ref();
         }
         Ok(())
@@ -228,25 +241,23 @@ impl Stream for PublishSink {
     /// Returns the next outcome, or `None` once the sink is closed and all outcomes have been read.
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         ready!(self.poll_yield(&self.reader_yielding, cx));
+        if let Poll::Ready(next) = self.next_outcome() {
+            return Poll::Ready(next);
+        }
         store_waker(&self.wakers.reader, cx.waker());
         self.collect();
-        let is_ordered: bool = self.publisher.options.policy.keeps_order;
-        let running: Option<u64> = self.copies.keys().next().copied().filter(|_| is_ordered);
-        let has_ended: bool = self.is_closed && self.running.is_empty();
-        let next = self.outcomes.first_entry();
-        match next.filter(|it| running.is_none_or(|running| *it.key() < running)) {
-            Some(outcome) => Poll::Ready(Some(outcome.remove())),
-            None if has_ended => Poll::Ready(None),
-            None => Poll::Pending,
-        }
+        self.next_outcome()
     }
 }
 
 impl std::fmt::Debug for PublishSink {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("PublishSink")
-            .field("in_flight", &self.running.len())
-            .field("unread", &self.outcomes.len())
+            .field("in_flight", &self.copies.len())
+            .field(
+                "unread",
+                &(self.started - self.yielded - self.copies.len() as u64),
+            )
             .finish_non_exhaustive()
     }
 }

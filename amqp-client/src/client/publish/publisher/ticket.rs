@@ -35,6 +35,8 @@ pub(super) struct Ticket<'p> {
     pub(super) key: LaneKey,
     pub(super) mailbox: Arc<Mailbox>,
     has_reply: bool,
+    /// An ordered publisher stops when an earlier publish expires, which also ends this one.
+    ends_in_time: bool,
 }
 
 impl<'p> Ticket<'p> {
@@ -54,19 +56,21 @@ impl<'p> Ticket<'p> {
 
     fn new(publisher: &'p Publisher, publish: Box<Publish>) -> Self {
         let key: LaneKey = LaneKey::of(&publish);
-        let ticket = Ticket {
+        let mut ticket = Ticket {
             publisher,
             number: publish.number,
             until: publish.attempts.until,
             key,
             mailbox: Arc::default(),
             has_reply: false,
+            ends_in_time: false,
         };
         let entry = Entry {
             publish: Entrusted::new(publish, ticket.mailbox.clone()),
             span: Span::current(),
         };
-        enqueue(&publisher.queue, key, Waiting::One(entry));
+        let expires_last = enqueue(&publisher.queue, key, Waiting::One(entry));
+        ticket.ends_in_time = expires_last && publisher.options.policy.keeps_order;
         ticket
     }
 
@@ -82,6 +86,7 @@ impl<'p> Ticket<'p> {
             key: LaneKey::Own(lane.expect("a batch and a commit have their own lane").id),
             mailbox: Arc::new(Mailbox::for_many(number, count)),
             has_reply: false,
+            ends_in_time: false,
         }
     }
 
@@ -100,22 +105,25 @@ impl<'p> Ticket<'p> {
 
     /// Returns whether the first attempt has ended the publish with an ack. If not,
     /// [`result`](Self::result) goes on. Most of a burst that exceeds the outgoing buffer waits in
-    /// a shared lane and is then acked, which does not need the large future of `result`.
+    /// a shared lane and is then acked, and so is most of what an ordered publisher sends. Neither
+    /// needs the large future of `result`.
     pub(super) async fn is_acked(&mut self) -> bool {
-        if !matches!(self.key, LaneKey::Shared { .. }) {
-            return false;
-        }
         let mut timer = pin!(None);
         poll_fn(|cx| self.poll_ack(timer.as_mut(), cx)).await
     }
 
     fn poll_ack(&mut self, timer: Pin<&mut Option<Sleep>>, cx: &mut Context<'_>) -> Poll<bool> {
         let Poll::Ready(mut reply) = self.mailbox.poll_reply(cx, WakeAt::Outcome) else {
+            if self.ends_in_time {
+                return Poll::Pending;
+            }
             // With the caller's own timer, a sent message fails in time even if the connection's
             // task cannot run. The task of the lane fails the other messages.
             return self.poll_deadline(timer, cx).map(|()| false);
         };
-        if let Reply::Sent(_, channel, confirm) = &mut reply
+        if let Reply::End(Ok(())) = reply {
+            self.has_reply = true;
+        } else if let Reply::Sent(_, channel, confirm) = &mut reply
             // An ack may have to end a quarantine.
             && !self.publisher.client.connections.quarantine.has_messages()
             && confirm.poll_ack(cx) == Poll::Ready(true)
