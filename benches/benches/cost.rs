@@ -90,11 +90,12 @@ const ACKS: [(u64, Limits); 2] = [
 /// The ways to use `Publisher`: a name, the arguments of the load program, the limit for the
 /// instructions as a multiple of those on a channel, and the allocations that it may add. The count
 /// on a channel varies by 5 % from run to run.
-const PUBLISHERS: [(&str, &str, f64, f64); 6] = [
+const PUBLISHERS: [(&str, &str, f64, f64); 7] = [
     ("the same through `Publisher`", "", 1.26, 0.05),
     ("the same, with metrics", "--metrics", 1.42, 0.05),
     ("the same, waiting for room", "--waiting", 2.45, 2.2),
-    ("the same, ordered", "--ordered", 3.1, 3.2),
+    ("the same, ordered", "--ordered", 3.1, 2.2),
+    ("the same, through a sink", "--sink", 3.1, 3.2),
     ("the same, in batches", "--batch", 1.18, 0.15),
     ("the same, ordered batches", "--batch --ordered", 1.18, 0.15),
 ];
@@ -108,6 +109,22 @@ const WORKERS: [(&str, &str, f64); 2] = [
 ];
 /// Valgrind is so slow that with a full [`WINDOW`], many results would look late to their worker.
 const WORKER_WINDOW: u16 = 100;
+
+/// The other interfaces that services use: a name, the value of `--interface`, and the limits for the
+/// allocations and the instructions. Their window is [`WORKER_WINDOW`].
+const INTERFACES: [(&str, &str, f64, f64); 6] = [
+    ("`Transaction`", "transaction", 9.0, 9_000.0),
+    ("`consume_tx`, with a publish", "consume-tx", 9.0, 19_000.0),
+    ("`Worker::run`", "run", 9.0, 9_000.0),
+    ("the same with `ordered_by`", "ordered-by", 9.0, 9_000.0),
+    ("`run_batches`", "run-batches", 9.0, 9_000.0),
+    (
+        "a request and its reply, both sides",
+        "request",
+        19.0,
+        29_000.0,
+    ),
+];
 
 /// The cost of a message.
 struct Cost {
@@ -170,6 +187,7 @@ fn messages(options: &Options, counter: CallCounter) -> Result<bool, Failure> {
         within_limits &= print("consume", *ack_every, &cost, Some(limits));
     }
     within_limits &= publisher(options, counter)?;
+    within_limits &= interfaces(options, counter)?;
     within_limits &= results(options, counter)?;
     println!();
     if !within_limits {
@@ -206,12 +224,25 @@ fn publisher(options: &Options, counter: CallCounter) -> Result<bool, Failure> {
             let cost = measure(&publisher, options, counter)?;
             within_limits &= print(work, ack_every, &cost, Some(&limits));
         }
+    }
+    Ok(within_limits)
+}
 
-        // A sink has no limits, because its cost depends on how its tasks are scheduled.
-        let mut sink = publisher;
-        sink.args.push("--sink".into());
-        let cost = measure(&sink, options, counter)?;
-        print("the same, through a sink", ack_every, &cost, None);
+/// Prints the cost of each of [`INTERFACES`]. Returns whether all are within their limits.
+fn interfaces(options: &Options, counter: CallCounter) -> Result<bool, Failure> {
+    let broker = start_broker(1)?;
+    let mut within_limits = true;
+    for (name, interface, allocations, instructions) in INTERFACES {
+        let mut load = Load {
+            program: env!("CARGO_BIN_EXE_load-publisher").into(),
+            ..load_with_window(Work::Worker, &broker, options, WORKER_WINDOW)
+        };
+        load.args.extend(["--interface".into(), interface.into()]);
+        let limits = Limits {
+            system_calls: ACKS[0].1.system_calls,
+            ..Limits::new(allocations, instructions)
+        };
+        within_limits &= print(name, 1, &measure(&load, options, counter)?, Some(&limits));
     }
     Ok(within_limits)
 }

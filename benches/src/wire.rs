@@ -53,6 +53,9 @@ pub mod method {
     pub const BASIC_NACK: u32 = id(60, 120);
     pub const CONFIRM_SELECT: u32 = id(85, 10);
     pub const CONFIRM_SELECT_OK: u32 = id(85, 11);
+    pub const TX_SELECT: u32 = id(90, 10);
+    pub const TX_COMMIT: u32 = id(90, 20);
+    pub const TX_ROLLBACK: u32 = id(90, 30);
 
     const fn id(class: u16, method: u16) -> u32 {
         (class as u32) << 16 | method as u32
@@ -160,12 +163,19 @@ impl<'a> Args<'a> {
 
 /// Appends a method frame whose arguments `args` appends.
 pub fn put_method(out: &mut Vec<u8>, channel: u16, id: u32, args: impl FnOnce(&mut Vec<u8>)) {
+    put_frame(out, kind::METHOD, channel, |out| {
+        out.extend(id.to_be_bytes());
+        args(out);
+    });
+}
+
+/// Appends a frame whose payload `payload` appends.
+pub fn put_frame(out: &mut Vec<u8>, kind: u8, channel: u16, payload: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
-    out.push(kind::METHOD);
+    out.push(kind);
     out.extend(channel.to_be_bytes());
     out.extend([0; 4]);
-    out.extend(id.to_be_bytes());
-    args(out);
+    payload(out);
     let size = (out.len() - start - FRAME_HEADER_LEN) as u32;
     out[start + 3..start + FRAME_HEADER_LEN].copy_from_slice(&size.to_be_bytes());
     out.push(FRAME_END);

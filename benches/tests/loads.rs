@@ -105,6 +105,25 @@ fn a_sink_has_every_message_taken() {
 }
 
 #[test]
+fn each_interface_does_all_its_work() {
+    let program = env!("CARGO_BIN_EXE_load-publisher");
+    for (interface, published) in [
+        ("transaction", 530),
+        ("consume-tx", 530),
+        ("run", 0),
+        ("ordered-by", 0),
+        ("run-batches", 0),
+        ("request", 1_062),
+    ] {
+        let broker = NullBroker::start(Config::default()).unwrap();
+        let args = format!("worker --interface {interface} --window 100 --warm-up 30");
+        run(program, broker.address(), &args, 500).unwrap();
+        // The first request is repeated until its server has started.
+        assert!(broker.published() >= published, "{interface}");
+    }
+}
+
+#[test]
 fn a_whole_life_has_no_warm_up() {
     let broker = NullBroker::start(Config::default()).unwrap();
     let life = run(SOCKET, broker.address(), "confirmed --whole-life", 100).unwrap();

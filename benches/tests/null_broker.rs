@@ -484,7 +484,7 @@ fn close_is_answered_and_unknown_methods_are_540() {
     client.assert_ended();
 
     let mut client = Client::open(&broker);
-    client.send_method(1, 0x005a_000a, b"");
+    client.send_method(1, 0x003c_0046, b"");
     client.assert_closed_with(540);
 }
 

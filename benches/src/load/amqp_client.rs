@@ -10,7 +10,7 @@ use amqp_client::{
 };
 
 use super::messages::Messages;
-use super::publisher::in_flight;
+use super::window::in_flight;
 use super::{Failure, Meter, Options, Work};
 use crate::workload::{ATTEMPT_HEADER, CONFIRM_TIMEOUT};
 

@@ -7,6 +7,7 @@ pub mod amqprs;
 pub mod client;
 mod failure;
 pub mod follow_ups;
+pub mod interfaces;
 mod messages;
 mod meter;
 mod options;
@@ -15,6 +16,7 @@ pub mod publisher;
 pub mod publishing;
 pub mod scale;
 pub mod socket;
+mod window;
 
 use std::time::Duration;
 
@@ -23,7 +25,7 @@ use tokio::time::timeout;
 
 pub use failure::Failure;
 pub use meter::{Meter, Snapshot};
-pub use options::{Options, Work};
+pub use options::{Interface, Options, Work};
 
 use crate::workload::Report;
 

@@ -91,6 +91,9 @@ pub struct Options {
     /// Give the handler of a worker a time limit. Only for `load-publisher`.
     #[arg(long)]
     pub time_limit: bool,
+    /// Use this interface of `Client`, whatever the work. Only for `load-publisher`.
+    #[arg(long, value_enum)]
+    pub interface: Option<Interface>,
     /// Run as the body of `#[tokio::main]` does, with a `tracing` subscriber at INFO, instead of on one thread.
     #[cfg(feature = "service")]
     #[arg(long)]
@@ -125,6 +128,23 @@ pub enum Work {
     Worker,
     /// Publish the messages that consumers expect. Only for the blocking socket.
     Fill,
+}
+
+/// An interface of `Client`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Interface {
+    /// Publish each window in a `Transaction`.
+    Transaction,
+    /// Publish a message for each delivery of `consume_tx`, and commit each window.
+    ConsumeTx,
+    /// `Worker::run`.
+    Run,
+    /// The same with `ordered_by`.
+    OrderedBy,
+    /// `Worker::run_batches`.
+    RunBatches,
+    /// Send requests to a `Server` of the same client. Only with the null broker.
+    Request,
 }
 
 impl Work {

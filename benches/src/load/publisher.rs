@@ -1,26 +1,26 @@
 //! Counts what `Publisher` adds to a publish on a bare channel: the same messages, awaited in the same way.
 
-use std::fmt::Display;
-use std::future::poll_fn;
 use std::ops::Range;
-use std::pin::Pin;
-use std::task::{Context, Poll};
 
 use amqp_client::client::Batch;
 use amqp_client::{Client, Message, Publication, Publisher};
-use futures_util::future::{MaybeDone, maybe_done};
 use futures_util::{SinkExt, StreamExt};
 use metrics_exporter_prometheus::PrometheusBuilder;
 
 use super::messages::Messages;
+use super::window::in_flight;
 use super::{Failure, Meter, Options, Work};
 use crate::workload::{CONFIRM_TIMEOUT, Kind};
 
-/// Publishes standard messages, or those of a [worker](super::follow_ups).
+/// Publishes standard messages, or those of a [worker](super::follow_ups), or uses another
+/// [interface](super::interfaces).
 ///
 /// # Errors
 /// When anything fails.
 pub async fn run(options: &'static Options, meter: &'static Meter) -> Result<(), Failure> {
+    if let Some(interface) = options.interface {
+        return super::interfaces::run(interface, options, meter).await;
+    }
     if options.work == Work::Worker {
         return super::follow_ups::run(options, meter).await;
     }
@@ -105,45 +105,4 @@ async fn through_sink<E: Into<Failure>>(
         outcome?;
     }
     Ok(())
-}
-
-/// Awaits this many futures. Starts each when the one before it by a window has ended. Allocates nothing for each.
-pub(super) async fn in_flight<F, T, E: Display>(
-    window: usize,
-    count: u64,
-    mut next: impl FnMut() -> F,
-) -> Result<(), Failure>
-where
-    F: Future<Output = Result<T, E>>,
-{
-    let mut places: Vec<Pin<Box<MaybeDone<F>>>> = Vec::with_capacity(window);
-    for number in 0..count as usize {
-        match places.get_mut(number % window) {
-            Some(place) => {
-                end(place).await?;
-                place.set(maybe_done(next()));
-            }
-            None => places.push(Box::pin(maybe_done(next()))),
-        }
-        // The first poll sends the message.
-        let begin = |cx: &mut Context<'_>| {
-            Poll::Ready(places[number % window].as_mut().poll(cx).is_ready())
-        };
-        poll_fn(begin).await;
-    }
-    for place in &mut places {
-        end(place).await?;
-    }
-    Ok(())
-}
-
-async fn end<F, T, E: Display>(place: &mut Pin<Box<MaybeDone<F>>>) -> Result<(), Failure>
-where
-    F: Future<Output = Result<T, E>>,
-{
-    place.as_mut().await;
-    match place.as_mut().output_mut() {
-        Some(Err(error)) => Err(error.to_string().into()),
-        _ => Ok(()),
-    }
 }

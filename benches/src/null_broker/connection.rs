@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use super::deliver::{Delivery, Plan};
 use super::flow::Flow;
+use super::relay::Relay;
 use super::{Config, Counts};
 use crate::wire::{self, Args, Frame, Malformed, PROTOCOL_HEADER, kind, method};
 
@@ -33,6 +34,7 @@ struct Connection {
     /// What has to be written.
     replies: Vec<u8>,
     channels: Vec<Channel>,
+    relay: Relay,
     published: u64,
     closing: bool,
 }
@@ -69,6 +71,7 @@ impl Connection {
             config,
             replies: Vec::with_capacity(wire::FRAME_MAX),
             channels: Vec::new(),
+            relay: Relay::default(),
             published: 0,
             closing: false,
         })
@@ -151,6 +154,9 @@ impl Connection {
 
     #[inline]
     fn frame(&mut self, frame: Frame<'_>) -> Result<(), Malformed> {
+        if self.relay.is_used() {
+            self.relay.frame(frame, &mut self.replies)?;
+        }
         let number = frame.channel;
         if self.channels.len() <= number.into() {
             self.channels
@@ -297,8 +303,11 @@ impl Connection {
                     });
                 }
             }
-            method::QUEUE_BIND => reply(id + 1, &[]),
-            method::EXCHANGE_DECLARE => reply(id + 1, &[]),
+            method::QUEUE_BIND
+            | method::EXCHANGE_DECLARE
+            | method::TX_SELECT
+            | method::TX_COMMIT
+            | method::TX_ROLLBACK => reply(id + 1, &[]),
             method::BASIC_CONSUME => self.consume(number, args)?,
             method::BASIC_CANCEL => {
                 let consumer_tag = args.short()?;
@@ -320,7 +329,8 @@ impl Connection {
 
     fn consume(&mut self, number: u16, mut args: Args<'_>) -> Result<(), Malformed> {
         args.take::<2>()?;
-        let plan = self.plan(args.short()?);
+        let queue = args.short()?;
+        let plan = self.plan(queue);
         let mut consumer_tag = args.short()?.to_vec();
         let [bits] = args.take()?;
         let channel = &mut self.channels[usize::from(number)];
@@ -333,6 +343,7 @@ impl Connection {
                 wire::put_short(out, &consumer_tag);
             });
         }
+        (self.relay).consume(queue, number, &consumer_tag, &channel.flow);
         // Consume-ok goes before the first delivery.
         let _ = self.write_replies();
         let delivery = Delivery {

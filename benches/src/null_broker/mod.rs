@@ -8,12 +8,15 @@
 //! - Confirms: [`Config::ack_every`].
 //! - Consuming from a queue named `deliver:COUNT:SIZE` brings COUNT messages of SIZE octets, as fast as the socket and
 //!   basic.qos (whose prefetch count holds for the channel as a whole) allow.
+//! - What is published to [`RELAYED_QUEUE`], or as a direct reply, goes to that consumer of the same connection.
+//! - A commit succeeds, and a rollback takes nothing back.
 //! - Nothing is ever returned, nacked, blocked or cancelled from its side.
 //! - Heartbeats are answered by heartbeats and otherwise not sent.
 
 mod connection;
 mod deliver;
 mod flow;
+mod relay;
 pub mod tls;
 
 use std::io;
@@ -23,6 +26,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
 pub use deliver::Plan;
+pub use relay::RELAYED_QUEUE;
 
 /// The behaviour of a null broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
