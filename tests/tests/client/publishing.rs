@@ -299,6 +299,34 @@ mod sink {
         );
     }
 
+    #[tokio::test]
+    async fn publishes_go_on_while_the_sink_is_not_polled_and_end_with_it() {
+        let (broker, client) = stage().await;
+        broker.on_publish("work").nack().once();
+        let mut sink = client.publisher().sink(3);
+        let publication = |number| Publication::new("", "work", numbered(number)).unwrap();
+        sink.feed(publication(0)).await.unwrap();
+        until("the retry", || client.metrics().published.confirmed == 1).await;
+
+        let held = broker.on_publish("work").hold().always();
+        sink.feed(publication(1)).await.unwrap();
+        assert!(held.wait_until_applied(1).await);
+        drop(sink);
+        until("the end", || client.metrics().published.abandoned == 1).await;
+    }
+
+    #[tokio::test]
+    async fn a_sink_that_is_only_fed_frees_the_confirmed_messages() {
+        let (_broker, client) = stage().await;
+        let mut sink = client.publisher().sink(100);
+        let body = bytes::Bytes::from(vec![0; 100]);
+        let publication = |body| Publication::new("", "work", Message::new(body)).unwrap();
+        sink.feed(publication(body.clone())).await.unwrap();
+        until("the confirm", || client.metrics().published.confirmed == 1).await;
+        sink.feed(publication("tea".into())).await.unwrap();
+        assert!(body.is_unique());
+    }
+
     /// A closed client fails each publish at once. Some publishes end on another thread before `start_send` returns.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_publish_that_ends_at_once_wakes_the_reader() {

@@ -82,6 +82,29 @@ fn a_sink_needs_no_runtime_of_its_caller() {
     });
 }
 
+#[test]
+fn ordered_publishes_expire_in_their_lane_while_the_runtime_of_the_client_rests() {
+    let (own, other) = (resting(), running());
+    let broker = other.block_on(restartable());
+    assert!(broker.queue("work").declare());
+    let held = broker.on_publish("work").hold().always();
+    let client = own.block_on(connect(options(broker.address())));
+    let publisher = client.publisher().ordered().in_flight(1, 100);
+    let publisher = publisher.deadline(Duration::from_secs(3));
+    let calls = (0..4).map(|_| Box::pin(publisher.publish_again(publication())));
+    let mut calls = Vec::from_iter(calls);
+    other.block_on(async {
+        for call in &mut calls {
+            assert!(futures_util::poll!(call).is_pending());
+        }
+    });
+    assert!(own.block_on(held.wait_until_applied(1)));
+
+    // The task of the lane has the first two.
+    let last = other.block_on(soon("the deadline", calls.pop().unwrap()));
+    assert!(last.is_err());
+}
+
 fn publication() -> amqp_client::Publication {
     amqp_client::Publication::new("", "work", message("tea")).unwrap()
 }

@@ -85,7 +85,12 @@ async fn serve<J, F: Future<Output = ()>>(
         idle.lock().push(inbox.clone());
         // The dispatcher now finds this task, and so spawns no other.
         drop(permit);
-        let next = poll_fn(|_| inbox.job.lock().take().map_or(Poll::Pending, Poll::Ready));
+        // The task always yields, because its thread may have to write the ack before the next job.
+        let mut has_yielded = false;
+        let next = poll_fn(|_| match std::mem::replace(&mut has_yielded, true) {
+            true => inbox.job.lock().take().map_or(Poll::Pending, Poll::Ready),
+            false => Poll::Pending,
+        });
         (job, permit) = next.await;
     }
 }

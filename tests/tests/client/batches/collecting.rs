@@ -74,6 +74,20 @@ async fn the_concurrency_counts_calls_and_the_prefetch_has_one_batch_more() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_call_that_hangs_through_reconnects_lets_no_more_messages_in() {
+    let stage = Simulated::new(Classic).await;
+    stage.fill(0..100);
+    let (_, running) = Database::serve(stage.worker(), 10, SECOND, |_| pending()).await;
+    for _ in 0..3 {
+        sleep(60 * SECOND).await;
+        assert_eq!(stage.client.metrics().delivered, 20);
+        cut(&stage.broker);
+    }
+    assert_eq!(stage.client.metrics().reconnects, 2);
+    running.abort().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_queue_that_is_not_in_the_topology_gets_full_batches_in_order() {
     for version in [Version::V4_0, Version::V4_3] {
         for kind in KINDS {

@@ -51,7 +51,8 @@ use crate::mutex::Mutex;
 /// a sink, as shown in the documentation of [`Publisher`].
 ///
 /// The messages keep their [order](Publisher#order) as calls of `publish` do. The sink of an [ordered](Publisher::ordered)
-/// publisher also yields the outcomes in that order.
+/// publisher also yields the outcomes in that order. The calls of [`on_unroutable`](Publisher::on_unroutable) take
+/// turns, so one that blocks holds up the outcomes of the other messages.
 #[must_use = "a sink publishes only the messages that are sent into it"]
 pub struct PublishSink {
     publisher: Arc<Publisher>,
@@ -176,6 +177,8 @@ impl PublishSink {
 
     /// Waits until the number of publishes in flight is below `fewer_than`.
     fn poll_running(&mut self, fewer_than: usize, cx: &Context<'_>) -> Poll<Result<(), !>> {
+        // This also frees the copies of the confirmed messages.
+        self.collect();
         if self.copies.len() >= fewer_than {
             store_waker(&self.wakers.sender, cx.waker());
             self.collect();

@@ -35,7 +35,8 @@ pub(super) struct Ticket<'p> {
     pub(super) key: LaneKey,
     pub(super) mailbox: Arc<Mailbox>,
     has_reply: bool,
-    /// An ordered publisher stops when an earlier publish expires, which also ends this one.
+    /// Whether the publish needs no timer of its own. An ordered publisher stops when an earlier
+    /// publish expires, unless the client's runtime is blocked, and then so are its timers.
     ends_in_time: bool,
 }
 
@@ -70,7 +71,9 @@ impl<'p> Ticket<'p> {
             span: Span::current(),
         };
         let expires_last = enqueue(&publisher.queue, key, Waiting::One(entry));
-        ticket.ends_in_time = expires_last && publisher.options.policy.keeps_order;
+        ticket.ends_in_time = expires_last
+            && publisher.options.policy.keeps_order
+            && publisher.client.connections.is_current_runtime();
         ticket
     }
 
