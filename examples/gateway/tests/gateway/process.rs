@@ -12,9 +12,9 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    pub(crate) async fn start(broker: &str, options: &[&str]) -> Self {
+    pub(crate) async fn start(broker: SocketAddr, options: &[&str]) -> Self {
         let mut process = Command::new(env!("CARGO_BIN_EXE_gateway"))
-            .args([broker, "--listen", "127.0.0.1:0"])
+            .args([&broker.to_string(), "--listen", "127.0.0.1:0"])
             .args(options)
             .stderr(Stdio::piped())
             .kill_on_drop(true)
@@ -30,10 +30,6 @@ impl Gateway {
         });
         let address = address.parse().unwrap();
         Gateway { process, address }
-    }
-
-    pub(crate) fn uri(&self) -> String {
-        format!("amqp://guest:guest@{}", self.address)
     }
 
     /// A file of the process under `/proc`.
