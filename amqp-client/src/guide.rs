@@ -27,7 +27,7 @@
 //! | use channels, confirms, transactions and delivery tags directly | [`channels`] |
 //! | write a client on a blocking socket or another runtime | [`without_tokio`] |
 //! | write a proxy or a broker | [`protocol`] |
-//! | let many clients share one connection, behind a policy | [`proxies`] |
+//! | make short connections cheap, or put a policy in front of a broker | [`proxies`] |
 //! | port a program | [`from_lapin`], [`from_amqprs`] |
 //!
 //! # Files in the repository
@@ -51,8 +51,12 @@ macro_rules! pages {
 pages! {
     outbox losses retries requests running security testing tuning queues brokers symptoms
     guarantees clusters channels without_tokio protocol from_lapin from_amqprs production delays
-    batches proxies recipes
+    batches recipes
 }
+
+// The program on this page needs the feature `server`.
+#[cfg(any(not(doctest), feature = "server"))]
+pages! { proxies }
 
 // Some programs on these pages need the feature `serde`.
 #[cfg(any(not(doctest), feature = "serde"))]

@@ -36,8 +36,6 @@ mod closing;
 mod offline;
 mod opening;
 mod output;
-#[cfg(feature = "server")]
-mod proxy;
 mod recv;
 mod time;
 mod tuning;
@@ -80,8 +78,6 @@ pub struct Connection<P = ()> {
     ended: BTreeMap<u64, Publishes<P>>,
     /// Whether the owner has asked for spent bodies. It is atomic because a call with `&self` sets it.
     owner_drops_bodies: AtomicBool,
-    #[cfg(feature = "server")]
-    links: proxy::Links,
 }
 
 impl<P> fmt::Debug for Connection<P> {
@@ -187,8 +183,6 @@ impl<P: PublishData> Connection<P> {
             ended: BTreeMap::new(),
             writing: output::Writing::Idle,
             owner_drops_bodies: AtomicBool::new(false),
-            #[cfg(feature = "server")]
-            links: proxy::Links::default(),
         }
     }
 

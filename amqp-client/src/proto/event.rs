@@ -60,29 +60,6 @@ pub enum Event<P> {
 }
 
 impl<P> Event<P> {
-    /// The channel that the event is about. `None` for an event of the whole connection, and for
-    /// one that names a request or a consumer alone: [`Reply`](Self::Reply) and
-    /// [`LateCancelOk`](Self::LateCancelOk).
-    pub fn channel(&self) -> Option<ChannelId> {
-        match self {
-            Event::ChannelClosed(channel, ..)
-            | Event::Returned(channel, _)
-            | Event::Recovering(channel, _)
-            | Event::ConsumerCancelled(channel, ..)
-            | Event::LateChannelError(channel, _) => Some(*channel),
-            Event::Settled(publish, ..) => Some(publish.channel),
-            Event::Delivered(_, delivery) => Some(delivery.tag().channel),
-            Event::MessageTooLarge(_, tag, _) => Some(tag.channel),
-            Event::Opened
-            | Event::HandshakeFailed(_)
-            | Event::Closed(_)
-            | Event::Blocked(_)
-            | Event::Unblocked
-            | Event::Reply(..)
-            | Event::LateCancelOk(_) => None,
-        }
-    }
-
     fn too_large(consumer: ConsumerId, delivery: &Delivery) -> Self {
         Event::MessageTooLarge(consumer, delivery.tag(), Box::new(delivery.to_too_large()))
     }

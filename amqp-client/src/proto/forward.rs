@@ -14,7 +14,7 @@ use crate::message::{Message, Publication};
 use crate::outcome::{Outcome, UnknownReason};
 
 /// The connection to a client of the proxy. It keeps the broker's tag for each of its deliveries.
-pub(super) type Client = server::Connection<DeliveryTag>;
+type Client = server::Connection<DeliveryTag>;
 
 impl<P: PublishData> ChannelView<'_, P> {
     /// Like [`call`](Self::call), for the method of a [`server::Event::Request`]. It differs in what
@@ -136,17 +136,13 @@ impl Outcome {
     }
 }
 
-pub(super) fn lost_broker() -> channel::Close<'static> {
-    let text = "CONNECTION_FORCED - the connection to the broker has failed";
-    channel::Close::new(ReplyCode::CONNECTION_FORCED, text)
-}
-
 /// For [`server::Connection::fail_with`]. The broker's refusal keeps its code, text and method. Any
 /// other end, such as a lost transport, becomes 320, which closes the client's connection.
 impl From<&Closed> for channel::Close<'static> {
     fn from(closed: &Closed) -> Self {
         if closed.initiator != Initiator::Server || closed.code == ReplyCode::REPLY_SUCCESS {
-            return lost_broker();
+            let text = "CONNECTION_FORCED - the connection to the broker has failed";
+            return channel::Close::new(ReplyCode::CONNECTION_FORCED, text);
         }
         let method = closed.method.unwrap_or_default();
         channel::Close {

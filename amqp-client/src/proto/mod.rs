@@ -127,7 +127,7 @@
 //!
 //! A proxy serves its clients with the codec's module `server`, and talks to its broker with this
 //! one. With the feature `server`, each request, reply, refusal and message passes between the two
-//! in one call, and many clients can [share a connection](Connection#in-a-proxy).
+//! in one call. Give each client a connection of its own. The guide's page `proxies` has a whole proxy.
 //!
 //! # Options
 //!

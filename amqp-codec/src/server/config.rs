@@ -57,7 +57,9 @@ settings! {
         mechanisms: String = "PLAIN AMQPLAIN".to_owned(),
         /// How many channels a connection may have open; 0 for no limit. Default: 2,047.
         channel_max: u16 = 2047,
-        /// The largest frame in bytes: at least 4,096, or 0 for no limit. Default: 131,072.
+        /// The largest frame in bytes: at least 4,096, or 0 for no limit. As on RabbitMQ, a client's
+        /// frame may exceed it by the eight bytes around the payload, which AMQPStorm does not
+        /// count. Default: 131,072.
         frame_max: u32 = 131_072,
         /// A client that asks for a `frame_max` below this many bytes is disconnected. Values below
         /// 4,096, the minimum of the protocol, have no effect. Default: 0.
@@ -212,10 +214,7 @@ impl Config {
     /// The limits of decoding after tune-ok.
     pub(super) fn limits(&self, frame_max: u32) -> Limits {
         #[expect(clippy::cast_possible_truncation, reason = "it is 8")]
-        let excess: u32 = match self.imitates(Quirk::FrameMaxCountsPayload) {
-            true => FRAME_OVERHEAD as u32,
-            false => 0,
-        };
+        let excess = FRAME_OVERHEAD as u32;
         Limits::server(frame_max.saturating_add(excess)).body_max(self.message_max)
     }
 }

@@ -194,11 +194,6 @@ impl<D> Connection<D> {
         (connection, input)
     }
 
-    /// The id from [`accept_with_id`](Self::accept_with_id).
-    pub fn id(&self) -> u64 {
-        self.id
-    }
-
     /// Whether the channel, open or ended, has this connection's [id](Self::accept_with_id). Always
     /// true for [`ChannelId::CONNECTION`]. For a consumer or a publish, pass its `channel()`.
     pub fn owns(&self, channel: ChannelId) -> bool {
@@ -275,16 +270,6 @@ impl<D> Connection<D> {
             }
         }
         self.wake_starved();
-    }
-
-    /// How many bytes the transport has yet to take. `batch` is the one that it is writing.
-    pub fn unwritten(&self, batch: &Batch) -> usize {
-        self.outgoing.waiting().saturating_add(batch.remaining())
-    }
-
-    /// Whether the handshake is done, and the server has neither sent nor answered connection.close.
-    pub fn is_open(&self) -> bool {
-        matches!(self.phase, Phase::Running | Phase::CloseDecision)
     }
 
     /// Whether to read from the transport. False while the client is blocked, does not read replies, or sends frames

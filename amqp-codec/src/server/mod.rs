@@ -135,7 +135,7 @@
 //! opens, closes, selects, basic.qos and basic.cancel come as requests too. Pass on a refusal with
 //! [`fail_with`](Connection::fail_with), and a return that names no publish with
 //! [`return_on`](Connection::return_on). With its feature `server`, `amqp-client` connects this
-//! module to its own state machine `proto`. `examples/gateway` is a whole proxy made of the two.
+//! module to its own state machine `proto`. Its guide's page `proxies` has a whole proxy.
 //!
 //! # Driving a connection
 //! One task for each connection reads, polls and writes. [`Input`] is kept outside of the [`Connection`], so that a broker

@@ -20,9 +20,6 @@ pub enum Quirk {
     IgnoresTransactions,
     /// Confirms that have not been sent yet end with their channel.
     DropsConfirmsAtClose,
-    /// A client's frame may exceed `frame_max` by the eight bytes around its payload. RabbitMQ
-    /// allows this, and AMQPStorm 3.1.3 relies on it.
-    FrameMaxCountsPayload,
     /// A consumer with `no_ack` gets nothing while the prefetch of the whole channel is used up,
     /// unless it consumes from `amq.rabbitmq.reply-to`.
     ChannelPrefetchHoldsNoAck,

@@ -1,7 +1,7 @@
 //! What a client can make the server keep.
 
 use amqp_codec::server::{Config, Delivered, Event, Redelivered};
-use amqp_codec::{ReplyCode, basic, channel, confirm};
+use amqp_codec::{ReplyCode, basic, channel, confirm, content};
 
 use crate::session::{Session, assert_closed, consume, message};
 
@@ -28,6 +28,25 @@ fn a_client_that_does_not_read_is_not_read_from() {
     session.output();
     session.published();
     assert!(session.connection.wants_input());
+}
+
+/// AMQPStorm fills the payload up to `frame_max`.
+#[test]
+fn a_frame_may_exceed_frame_max_by_its_eight_bytes_of_framing() {
+    let publish = |payload_len: usize| {
+        let mut session = Session::open();
+        let (method, body) = (basic::Publish::default(), vec![7; payload_len]);
+        let mut bytes = Vec::new();
+        let properties = basic::Properties::EMPTY;
+        content::encode(1, &method, &properties, &body, 10_000, &mut bytes).expect("it fits");
+        session.bytes(&bytes);
+        session
+    };
+    assert_eq!(publish(8192).published().message.to_body(), vec![7; 8192]);
+
+    let mut refused = publish(8193);
+    refused.events();
+    assert_eq!(refused.close_code(), 501);
 }
 
 #[test]

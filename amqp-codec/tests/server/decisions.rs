@@ -331,7 +331,6 @@ fn a_refusal_that_crosses_a_channel_close_answers_it_too() {
 fn a_hard_refusal_of_another_broker_closes_the_connection_as_it_is() {
     let mut session = Session::open_with_id(7);
     let channel = session.connection.channel(1).expect("open");
-    assert_eq!(session.connection.id(), 7);
     let refusal = channel::Close::new(ReplyCode::NOT_ALLOWED, "as it is");
     session.connection.fail_with(channel, refusal);
     assert_closed(&session.sent(), 530, "as it is");

@@ -104,6 +104,8 @@ const EXCEPTIONS: &[(&str, Verdict)] = &[
     ("basic.reject/not-again-on-the-same-channel", Failed),
     // The field type `U` is refused, as by RabbitMQ.
     ("field-table/signed-16-by-the-grammar", Failed),
+    // A frame may have eight bytes too many, as on RabbitMQ, because AMQPStorm's do.
+    ("framing/frame-above-frame-max", Failed),
     // The connection names the fault in connection.close before it ends.
     ("framing/protocol-header-on-an-open-connection", NonStrict),
     ("framing/size-below-the-payload", NonStrict),

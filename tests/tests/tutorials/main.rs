@@ -121,13 +121,13 @@ fn each_loop_to_copy_sets_tcp_nodelay() {
     for file in [
         "amqp-client/examples/blocking.rs",
         "amqp-client/guide/protocol.md",
+        "amqp-client/guide/proxies.md",
         "amqp-client/guide/without_tokio.md",
         "amqp-client/src/proto/mod.rs",
         "amqp-codec/src/link/handshake.rs",
         "amqp-codec/src/server/mod.rs",
         "examples/durable-broker/src/client.rs",
-        "examples/gateway/src/client.rs",
-        "examples/gateway/src/socket.rs",
+        "examples/gateway/src/peer.rs",
         "tests/broker/examples/small.rs",
     ] {
         let path = format!("{}/../{file}", env!("CARGO_MANIFEST_DIR"));

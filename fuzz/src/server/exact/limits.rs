@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use amqp_codec::server::{
-    ChannelId, Config, ConsumerId, Delivered, Event, Feature, Quirk, Redelivered,
-};
+use amqp_codec::server::{ChannelId, Config, ConsumerId, Delivered, Event, Feature, Redelivered};
 use amqp_codec::{
     ContentHeader, Frame, Method, ReplyCode, basic, channel, connection, frame, queue, short,
 };
@@ -95,10 +93,9 @@ fn send_body(wire: &mut Wire, channel: u16, size: usize) {
 }
 
 fn frame_max(trial: Trial) {
-    let quirks: Vec<Quirk> = Vec::from_iter(trial.flag.then_some(Quirk::FrameMaxCountsPayload));
-    let largest: usize = FRAME_MAX as usize - if trial.flag { 0 } else { 8 };
-    let size: usize = largest.saturating_add_signed(-trial.slack);
-    let mut wire: Wire = with_channels(config().quirks(quirks));
+    // The eight bytes around the payload may exceed the limit.
+    let size = (FRAME_MAX as usize).saturating_add_signed(-trial.slack);
+    let mut wire = with_channels(config());
     begin_message(&mut wire, 1, size);
     send_body(&mut wire, 1, size);
     assert_eq!(

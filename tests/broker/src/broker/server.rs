@@ -273,7 +273,6 @@ fn with_compatibility(
     config.quirks.push(Quirk::ConfirmsBeforeReturn);
     config.quirks.extend(version.rules().quirks);
     config.quirks.extend([
-        Quirk::FrameMaxCountsPayload,
         Quirk::ChannelPrefetchHoldsNoAck,
         Quirk::HeartbeatOnChannelIsUnexpected,
     ]);
