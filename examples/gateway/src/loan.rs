@@ -169,7 +169,8 @@ impl Loan {
                     // An error, or an alarm.
                     (0, Some(_)) | (_, Some(MethodId::CHANNEL_CLOSE)) => self.give_up(from_client),
                     (number, Some(MethodId::CHANNEL_CLOSE_OK)) => {
-                        if self.channels.remove(&number) == Some(Channel::ClosedByGateway) {
+                        let closed = self.channels.remove(&number);
+                        if closed == Some(Channel::ClosedByGateway) {
                             inbox.remove(len);
                             continue;
                         }

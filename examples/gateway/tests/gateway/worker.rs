@@ -17,7 +17,7 @@ const WORKER_URL: &str = "GATEWAY_TEST_WORKER_URL";
 const CRASH: i32 = 70;
 
 async fn handle(message: Arc<Delivery>) -> Result<(), HandlerError> {
-    match &message.body()[..] {
+    match message.body() {
         b"crash" => process::exit(CRASH),
         b"retry" if message.attempt() == 1 => return Err("not yet".into()),
         // The crash finds these unacked.
