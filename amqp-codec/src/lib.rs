@@ -108,7 +108,6 @@ mod limits;
 pub mod link;
 mod log_field;
 mod method;
-mod names;
 #[cfg(feature = "observer")]
 pub mod observer;
 mod primitive;

@@ -2,7 +2,7 @@
 
 use std::future::pending;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 
 use crate::inbox::Inbox;
@@ -12,9 +12,13 @@ use crate::inbox::Inbox;
 ///     |                                     |
 ///     +---------- a write fails ------------+--> Broken
 /// ```
+///
+/// `Reset` is like `Open`, but the sender's socket has failed during a write. Its last bytes can
+/// still be read.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Flow {
     Open,
+    Reset,
     Draining,
     Ended,
     Broken,
@@ -42,11 +46,18 @@ impl Flow {
             return pending().await;
         }
         if !inbox.outgoing().is_empty() {
-            if let Ok(len) = receiver.write(inbox.outgoing()).await {
-                inbox.sent(len);
-                return Step::Wrote;
-            }
-            *self = Flow::Broken;
+            *self = tokio::select! {
+                biased;
+                written = receiver.write(inbox.outgoing()) => match written {
+                    Ok(len) => {
+                        inbox.sent(len);
+                        return Step::Wrote;
+                    }
+                    Err(_) => Flow::Broken,
+                },
+                // A receiver that reads nothing would hide that the sender has gone.
+                _ = sender.ready(Interest::ERROR), if *self == Flow::Open => Flow::Reset,
+            };
         } else if *self == Flow::Draining {
             // A receiver that has gone needs no end of the stream.
             let _ = receiver.shutdown().await;

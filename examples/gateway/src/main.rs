@@ -19,11 +19,12 @@ mod transcript;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{error::Error, io};
 
 use amqp_codec::connection;
-use clap::{CommandFactory, Parser, error::ErrorKind};
+use clap::error::{ContextKind, ErrorKind};
+use clap::{CommandFactory, Parser};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
@@ -35,11 +36,13 @@ use crate::relay::{Ending, Relay};
 
 /// RabbitMQ's default.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Parser)]
 struct Args {
     /// The broker's HOST:PORT. Each client logs in there as itself.
     broker: String,
+    /// Where clients connect, as IP:PORT.
     #[arg(long, default_value = "127.0.0.1:5673")]
     listen: SocketAddr,
     /// Further clients wait until one leaves. Each takes two file descriptors.
@@ -55,23 +58,26 @@ struct Args {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let args = Args::try_parse().unwrap_or_else(|error| match error.kind() {
-        ErrorKind::DisplayHelp | ErrorKind::MissingRequiredArgument => error.exit(),
-        // The other errors quote an argument, which may be a URL with a password.
-        kind => Args::command().error(kind, kind).exit(),
-    });
+    let args = Args::try_parse().unwrap_or_else(|error| without_values(error).exit());
     let port = args.broker.rsplit_once(':').map(|(_, port)| port);
     if args.broker.contains(['@', '/']) || port.is_none_or(|port| port.parse::<u16>().is_err()) {
         return Err("give the broker as HOST:PORT, and not as a URL".into());
     }
-    let listener = TcpListener::bind(args.listen).await?;
+    let listener = (TcpListener::bind(args.listen).await)
+        .map_err(|error| format!("cannot listen on {}: {error}", args.listen))?;
     eprintln!("listening on {}", listener.local_addr()?);
 
     let age_max = Duration::from_secs(args.reuse_seconds.into());
     let pool = Arc::new(Pool::new(args.broker, args.idle_max.into(), age_max));
     tokio::spawn(pool.clone().maintain());
     let places = Arc::new(Semaphore::new(args.client_max.into()));
+    let mut last_warning: Option<Instant> = None;
     loop {
+        let is_due = last_warning.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL);
+        if places.available_permits() == 0 && is_due {
+            last_warning = Some(Instant::now());
+            eprintln!("--client-max is reached, so further clients wait");
+        }
         let place = places.clone().acquire_owned().await?;
         match listener.accept().await {
             Ok((client, _)) => {
@@ -90,10 +96,25 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
 }
 
+/// Clap's errors quote an argument, which may be a URL with a password.
+fn without_values(error: clap::Error) -> clap::Error {
+    match (error.kind(), error.get(ContextKind::InvalidArg)) {
+        (ErrorKind::DisplayHelp | ErrorKind::MissingRequiredArgument, _) => error,
+        (kind @ ErrorKind::ValueValidation, Some(option)) => {
+            Args::command().error(kind, format!("invalid value for {option}"))
+        }
+        (kind, _) => Args::command().error(kind, kind),
+    }
+}
+
 async fn serve(client: TcpStream, pool: &Pool) -> io::Result<()> {
     let mut client = Peer::new(client)?;
     let handshake = Handshake::new(&mut client, pool).run();
-    let Some(mut broker) = timeout(HANDSHAKE_TIMEOUT, handshake).await?? else {
+    let Ok(handshake) = timeout(HANDSHAKE_TIMEOUT, handshake).await else {
+        eprintln!("closing a client's connection: it or the broker is silent in the handshake");
+        return Ok(());
+    };
+    let Some(mut broker) = handshake? else {
         return client.wait_for_end().await;
     };
 

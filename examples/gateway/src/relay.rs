@@ -86,7 +86,7 @@ impl<'a> Relay<'a> {
             Flow::Draining if !self.has_answered => Some(self.failure()),
             Flow::Ended => Some(Ending::Ended),
             Flow::Broken if self.to_broker.is_over() => Some(Ending::Ended),
-            Flow::Open | Flow::Draining | Flow::Broken => None,
+            Flow::Open | Flow::Reset | Flow::Draining | Flow::Broken => None,
         }
     }
 

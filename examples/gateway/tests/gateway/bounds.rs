@@ -2,6 +2,7 @@
 
 use amqp_codec::{ProtocolHeader, Table, basic, connection};
 use amqp_tests::RawClient;
+use amqp_tests::proxy::Ending;
 use tokio::time::{Duration, sleep};
 
 use crate::{Setup, consume, eventually};
@@ -15,6 +16,24 @@ async fn a_client_above_the_limit_waits_until_one_leaves() {
     second.expect_silence(Duration::from_millis(300)).await;
     first.close().await;
     second.expect::<connection::Start>(0).await;
+}
+
+#[tokio::test]
+#[cfg(target_os = "linux")]
+async fn a_client_that_reads_nothing_loses_its_place_after_a_reset_by_the_broker() {
+    let setup = Setup::start(&["--client-max", "1"]).await;
+    let mut first = setup.client().await;
+    first.forget_transcript();
+    first.declare(1, "backlog", Table::EMPTY).await;
+    for _ in 0..32 {
+        first.publish(1, "", "backlog", &[0; 1 << 20]).await;
+    }
+    eventually(async || first.message_count(1, "backlog").await == 32).await;
+    first.call::<basic::ConsumeOk>(1, consume("backlog")).await;
+    sleep(Duration::from_secs(1)).await;
+
+    setup.proxy.link(0).await.cut(Ending::Reset);
+    setup.client().await;
 }
 
 #[tokio::test]
