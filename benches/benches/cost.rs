@@ -93,19 +93,19 @@ const ACKS: [(u64, Limits); 2] = [
 const PUBLISHERS: [(&str, &str, f64, f64); 7] = [
     ("the same through `Publisher`", "", 1.26, 0.05),
     ("the same, with metrics", "--metrics", 1.42, 0.05),
-    ("the same, waiting for room", "--waiting", 2.45, 2.2),
-    ("the same, ordered", "--ordered", 3.1, 2.2),
-    ("the same, through a sink", "--sink", 3.1, 3.2),
-    ("the same, in batches", "--batch", 1.18, 0.15),
-    ("the same, ordered batches", "--batch --ordered", 1.18, 0.15),
+    ("the same, waiting for room", "--waiting", 2.53, 2.2),
+    ("the same, ordered", "--ordered", 2.15, 2.2),
+    ("the same, through a sink", "--sink", 2.15, 2.2),
+    ("the same, in batches", "--batch", 1.21, 0.15),
+    ("the same, ordered batches", "--batch --ordered", 1.21, 0.15),
 ];
 
 /// The workers whose results are compared with a handler's own publish: a name, the arguments of the
 /// load program, and the limit for the instructions as a multiple of that handler's. Each is 4 %
 /// above the present ratio.
 const WORKERS: [(&str, &str, f64); 2] = [
-    ("a worker", "", 1.09),
-    ("a worker with a time limit", "--time-limit", 1.04),
+    ("a worker", "", 1.14),
+    ("a worker with a time limit", "--time-limit", 1.05),
 ];
 /// Valgrind is so slow that with a full [`WINDOW`], many results would look late to their worker.
 const WORKER_WINDOW: u16 = 100;
@@ -113,16 +113,16 @@ const WORKER_WINDOW: u16 = 100;
 /// The other interfaces that services use: a name, the value of `--interface`, and the limits for the
 /// allocations and the instructions. Their window is [`WORKER_WINDOW`].
 const INTERFACES: [(&str, &str, f64, f64); 6] = [
-    ("`Transaction`", "transaction", 9.0, 9_000.0),
-    ("`consume_tx`, with a publish", "consume-tx", 9.0, 19_000.0),
-    ("`Worker::run`", "run", 9.0, 9_000.0),
-    ("the same with `ordered_by`", "ordered-by", 9.0, 9_000.0),
-    ("`run_batches`", "run-batches", 9.0, 9_000.0),
+    ("`Transaction`", "transaction", 4.3, 4_500.0),
+    ("`consume_tx`, with a publish", "consume-tx", 6.4, 11_200.0),
+    ("`Worker::run`", "run", 2.1, 7_150.0),
+    ("the same with `ordered_by`", "ordered-by", 3.1, 8_600.0),
+    ("`run_batches`", "run-batches", 2.3, 6_150.0),
     (
         "a request and its reply, both sides",
         "request",
-        19.0,
-        29_000.0,
+        10.2,
+        22_900.0,
     ),
 ];
 

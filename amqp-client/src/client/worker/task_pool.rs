@@ -17,7 +17,7 @@ use crate::mutex::Mutex;
 
 /// Begins the work on a delivery, and keeps the permit until that is over. The box keeps the
 /// dispatcher from being generic: see `boxed`.
-pub(in crate::client) type Start = Box<dyn FnMut(&mut Tasks, Delivery, Permit) + Send>;
+pub(in crate::client) type Start = Box<dyn FnMut(&mut Tasks, Delivery, Permit) + Send + Sync>;
 
 /// Dropping the tasks aborts them in the order of their deliveries, which a quorum queue then gets
 /// back in that order.
@@ -43,8 +43,8 @@ type Idle<J> = Mutex<Vec<Arc<Inbox<J>>>>;
 /// Calls `prepare` for each delivery, in their order, and passes the job that it returns to `run`
 /// in a task.
 pub(in crate::client) fn in_tasks<J, F>(
-    mut prepare: impl FnMut(Delivery) -> J + Send + 'static,
-    run: impl Fn(J) -> F + Clone + Send + 'static,
+    mut prepare: impl FnMut(Delivery) -> J + Send + Sync + 'static,
+    run: impl Fn(J) -> F + Clone + Send + Sync + 'static,
 ) -> Start
 where
     J: Send + 'static,
