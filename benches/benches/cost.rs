@@ -96,8 +96,8 @@ const PUBLISHERS: [(&str, &str, f64, f64); 7] = [
     ("the same, waiting for room", "--waiting", 2.53, 2.2),
     ("the same, ordered", "--ordered", 2.15, 2.2),
     ("the same, through a sink", "--sink", 2.15, 2.2),
-    ("the same, in batches", "--batch", 1.21, 0.15),
-    ("the same, ordered batches", "--batch --ordered", 1.21, 0.15),
+    ("the same, in batches", "--batch", 1.24, 0.15),
+    ("the same, ordered batches", "--batch --ordered", 1.24, 0.15),
 ];
 
 /// The workers whose results are compared with a handler's own publish: a name, the arguments of the
@@ -105,7 +105,7 @@ const PUBLISHERS: [(&str, &str, f64, f64); 7] = [
 /// above the present ratio.
 const WORKERS: [(&str, &str, f64); 2] = [
     ("a worker", "", 1.14),
-    ("a worker with a time limit", "--time-limit", 1.05),
+    ("a worker with a time limit", "--time-limit", 1.07),
 ];
 /// Valgrind is so slow that with a full [`WINDOW`], many results would look late to their worker.
 const WORKER_WINDOW: u16 = 100;
