@@ -2,11 +2,12 @@
 //!
 //! A task has room for the handler's future and for a retry, so a new one for each delivery would
 //! cost as much as receiving the delivery. There are never more tasks than permits were in use at
-//! one time.
+//! one time, and an idle one ends within [`SWEEP_INTERVAL`].
 
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
+use std::time::Duration;
 
 use slab::Slab;
 use tokio::task::{AbortHandle, JoinSet};
@@ -14,6 +15,8 @@ use tokio::task::{AbortHandle, JoinSet};
 use super::concurrency::Permit;
 use crate::client::consume::delivery::Delivery;
 use crate::mutex::Mutex;
+
+pub(super) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Begins the work on a delivery, and keeps the permit until that is over. The box keeps the
 /// dispatcher from being generic: see `boxed`.
@@ -27,18 +30,14 @@ pub(in crate::client) struct Tasks {
     /// For each task, the number of its latest job.
     jobs: Slab<(u64, AbortHandle)>,
     started: u64,
+    idle: Arc<Idle>,
 }
+
+/// The index in [`Tasks::jobs`] and the waker of each task that waits for a job.
+type Idle = Mutex<Vec<(usize, Waker)>>;
 
 /// Where a task gets its next job.
-struct Inbox<J> {
-    /// The task's index in [`Tasks::jobs`].
-    index: usize,
-    job: Mutex<Option<(J, Permit)>>,
-    /// That of the task itself, which never changes.
-    waker: Waker,
-}
-
-type Idle<J> = Mutex<Vec<Arc<Inbox<J>>>>;
+type Inbox<J> = Mutex<Option<(J, Permit)>>;
 
 /// Calls `prepare` for each delivery, in their order, and passes the job that it returns to `run`
 /// in a task.
@@ -50,21 +49,23 @@ where
     J: Send + 'static,
     F: Future<Output = ()> + Send + 'static,
 {
-    let idle = Arc::<Idle<J>>::default();
+    let mut inboxes: Vec<Arc<Inbox<J>>> = Vec::new();
     Box::new(move |tasks, delivery, permit| {
         let job = (prepare(delivery), permit);
         tasks.started += 1;
-        let task = idle.lock().pop();
-        match task {
-            Some(inbox) => {
-                if let Some((number, _)) = tasks.jobs.get_mut(inbox.index) {
-                    *number = tasks.started;
-                }
-                *inbox.job.lock() = Some(job);
-                inbox.waker.wake_by_ref();
+        let task = tasks.idle.lock().pop();
+        if let Some((index, waker)) = task {
+            if let Some((number, _)) = tasks.jobs.get_mut(index) {
+                *number = tasks.started;
             }
-            None => tasks.spawn(|index| serve(index, job, run.clone(), idle.clone())),
+            *inboxes[index].lock() = Some(job);
+            return waker.wake();
         }
+
+        tasks.spawn(|index, idle| {
+            inboxes.resize_with(inboxes.len().max(index + 1), Arc::default);
+            serve(index, job, run.clone(), inboxes[index].clone(), idle)
+        });
     })
 }
 
@@ -72,38 +73,60 @@ async fn serve<J, F: Future<Output = ()>>(
     index: usize,
     (mut job, mut permit): (J, Permit),
     run: impl Fn(J) -> F,
-    idle: Arc<Idle<J>>,
+    inbox: Arc<Inbox<J>>,
+    idle: Arc<Idle>,
 ) {
-    let inbox = Arc::new(Inbox {
-        index,
-        job: Mutex::new(None),
-        waker: poll_fn(|cx| Poll::Ready(cx.waker().clone())).await,
-    });
     loop {
         run(job).await;
 
-        idle.lock().push(inbox.clone());
-        // The dispatcher now finds this task, and so spawns no other.
-        drop(permit);
         // The task always yields, because its thread may have to write the ack before the next job.
-        let mut has_yielded = false;
-        let next = poll_fn(|_| match std::mem::replace(&mut has_yielded, true) {
-            true => inbox.job.lock().take().map_or(Poll::Pending, Poll::Ready),
-            false => Poll::Pending,
+        let mut last_permit = Some(permit);
+        let next = poll_fn(|cx| {
+            let Some(permit) = last_permit.take() else {
+                return inbox.lock().take().map_or(Poll::Pending, Poll::Ready);
+            };
+            let task = (index, cx.waker().clone());
+            idle.lock().push(task);
+            // The dispatcher now finds this task, and so spawns no other.
+            drop(permit);
+            Poll::Pending
         });
         (job, permit) = next.await;
     }
 }
 
 impl Tasks {
-    fn spawn<F: Future<Output = ()> + Send + 'static>(&mut self, task: impl FnOnce(usize) -> F) {
-        // Only a panic ends a task.
-        while self.all.try_join_next().is_some() {
+    /// `task` gets its index.
+    fn spawn<F>(&mut self, task: impl FnOnce(usize, Arc<Idle>) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.forget_ended();
+        let entry = self.jobs.vacant_entry();
+        let task = self.all.spawn(task(entry.key(), self.idle.clone()));
+        entry.insert((self.started, task));
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// Ends the idle tasks. The next sweep frees their memory.
+    pub(super) fn sweep(&mut self) {
+        self.forget_ended();
+        let idle = std::mem::take(&mut *self.idle.lock());
+        for (index, _) in idle {
+            if let Some((_, task)) = self.jobs.get(index) {
+                task.abort();
+            }
+        }
+    }
+
+    /// A task keeps its index and its inbox until it has ended, by a sweep or by a panic.
+    fn forget_ended(&mut self) {
+        if std::iter::from_fn(|| self.all.try_join_next()).count() > 0 {
             self.jobs.retain(|_, (_, task)| !task.is_finished());
         }
-        let entry = self.jobs.vacant_entry();
-        let task = self.all.spawn(task(entry.key()));
-        entry.insert((self.started, task));
     }
 
     /// Waits until the tasks are dropped, and the handler with them. They must be idle.
@@ -160,9 +183,18 @@ mod tests {
         }
         assert_eq!((tasks.all.len(), in_progress.count()), (3, 3));
 
+        // A sweep ends the task of this message alone.
+        let quick = Delivery::builder(Message::new("quick")).build().unwrap();
+        start(&mut tasks, quick, in_progress.add());
+        for _ in 0..2 {
+            yield_now().await;
+            tasks.sweep();
+        }
+        assert_eq!((tasks.all.len(), in_progress.count()), (3, 3));
+
         drop(tasks);
         in_progress.all_are_over().await;
-        for body in ["quick", "quick", "quick", "1", "2", "3"] {
+        for body in ["quick", "quick", "quick", "quick", "1", "2", "3"] {
             assert_eq!(dropped.try_recv().unwrap(), body.as_bytes());
         }
     }
