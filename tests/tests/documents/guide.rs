@@ -8,7 +8,7 @@ use syn::{Expr, ExprMethodCall};
 
 use crate::{markdown_files, root};
 
-const EXAMPLES: &str = "amqp-client/examples/src/bin";
+const EXAMPLES: &str = "examples/services/src/bin";
 
 /// The text of an example as a page quotes it, without the calls that only this repository needs.
 fn example(path: &Path) -> String {

@@ -24,7 +24,7 @@ async fn v4_3() {
 
 /// The arguments of the guide's command for alerts.
 fn alert_command() -> Vec<&'static str> {
-    let page = include_str!("../../../guide/production.md");
+    let page = include_str!("../../../../amqp-client/guide/production.md");
     let command = page
         .lines()
         .find_map(|line| line.strip_prefix("rabbitmqctl "));
