@@ -10,6 +10,7 @@ mod openings;
 mod publishing;
 mod shared;
 mod timeouts;
+mod usage;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -25,11 +26,12 @@ pub(in crate::client) use self::budget::{COUNT_LAG, ChannelBudget, Lack, Probing
 use self::gets::GetChannels;
 pub(in crate::client) use self::gets::{GetCall, GetChannel};
 use self::idle::{Idle, IdleChannels};
-pub(in crate::client) use self::lease::{Lease, StreamId};
+pub(in crate::client) use self::lease::Lease;
 use self::openings::Openings;
 use self::publishing::Registry;
 pub(in crate::client) use self::publishing::{FAULT_REPORT_TIME, PublishChannel};
 use self::shared::SharedChannels;
+pub(in crate::client) use self::usage::StreamId;
 use super::lazy::Opening;
 use super::low_disk::LowDisk;
 use super::retirement::Retirement;
@@ -65,7 +67,7 @@ pub(in crate::client) struct Pool {
     publishing: Arc<Registry>,
     shared: SharedChannels,
     idle: IdleChannels,
-    openings: Openings,
+    openings: Openings<Lease>,
     gets: GetChannels,
     waiters: Waiters,
     budget: Arc<ChannelBudget>,
@@ -118,7 +120,7 @@ impl Pool {
             publishing: Arc::default(),
             shared: SharedChannels::default(),
             idle: IdleChannels::default(),
-            openings: Openings::default(),
+            openings: Openings::new(),
             gets: GetChannels::default(),
             waiters: Waiters::default(),
             budget,

@@ -8,14 +8,16 @@ use amqp_codec::ShortStr;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
-use super::lease::Usage;
-use super::{Pool, PublishChannel};
-use crate::api::{Channel, ConfirmChannel, TxChannel};
+use super::Pool;
+use super::publishing::PublishChannel;
+use super::usage::Usage;
+use crate::api::{Channel, ConfirmChannel, OpeningChannel, TxChannel};
+use crate::error::Error;
 use crate::mutex::Mutex;
 
 /// How long a channel stays idle, unless it is in confirm mode. That serves a program's next step
 /// or a loop, and soon leaves the channel to others under a limit of the broker.
-pub(super) const LINGER: Duration = Duration::from_secs(1);
+const LINGER: Duration = Duration::from_secs(1);
 
 #[expect(clippy::large_enum_variant, reason = "the largest is the commonest")]
 pub(super) enum Idle {
@@ -106,6 +108,24 @@ impl Pool {
     pub(in crate::client) fn give_back(&self, channel: Channel) {
         channel.note_all_answered();
         self.keep(Idle::Plain(channel));
+    }
+
+    /// Returns a channel in transaction mode, with nothing to commit.
+    pub(in crate::client) async fn tx_channel(&self) -> Result<PublishChannel<TxChannel>, Error> {
+        if let Some(Idle::Tx(channel)) = self.idle.take(|idle| matches!(idle, Idle::Tx(_))) {
+            return Ok(channel);
+        }
+        self.publishing_channel(OpeningChannel::opened_for_tx).await
+    }
+
+    /// Takes back a channel with nothing to commit.
+    ///
+    /// A quorum queue that was once full drops the commits of the channels that it knew then, and
+    /// nothing shows that. So a channel is only passed on while it is young.
+    pub(in crate::client) fn give_back_tx(&self, channel: PublishChannel<TxChannel>) {
+        if channel.age() < LINGER && !self.connection.broker().misnumbers_stream_messages {
+            self.keep(Idle::Tx(channel));
+        }
     }
 
     /// Keeps a channel for the next caller, or closes it if others need its place.

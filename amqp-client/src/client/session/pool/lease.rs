@@ -1,33 +1,26 @@
 //! Channels in confirm mode that the pool lends out. One that comes back is [idle](super::idle).
 
+use std::collections::HashSet;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use amqp_codec::ShortStr;
+
 use super::idle::Idle;
 use super::openings::Claim;
-use super::timeouts::Substitute;
+use super::usage::{StreamId, Usage};
 use super::{Pool, PublishChannel, Purpose, SOFT_CHANNEL_LIMIT};
 use crate::api::ConfirmChannel;
-use crate::client::session::lazy::{Opening, runtime_ended};
+use crate::client::session::lazy::{Opening, Slot, runtime_ended};
 use crate::config::ConfirmOptions;
 use crate::error::{Error, UsageError};
+use crate::mutex::Mutex;
 
 /// About the time in which a quorum queue elects a leader. A full queue nacks too, and must not
 /// cost a channel for each message.
 const ELECTION: Duration = Duration::from_millis(500);
-
-/// Stands for a stream whose channels carry no other messages.
-#[derive(Clone, Copy, PartialEq)]
-pub(in crate::client) struct StreamId(pub(in crate::client) u64);
-
-/// What a channel is for. Only a caller who wants the same gets it again.
-#[derive(Clone, PartialEq)]
-pub(super) struct Usage {
-    options: ConfirmOptions,
-    stream: Option<StreamId>,
-}
 
 /// A channel in confirm mode that goes back to the pool when it is dropped.
 pub(in crate::client) struct Lease {
@@ -38,9 +31,16 @@ pub(in crate::client) struct Lease {
     pub(super) substitute: OnceLock<Substitute>,
 }
 
+/// The channel for the routing keys whose confirms have [timed out](super::timeouts).
+#[derive(Default)]
+pub(super) struct Substitute {
+    pub(super) routing_keys: Mutex<HashSet<ShortStr<'static>>>,
+    pub(super) channel: Slot<Lease>,
+}
+
 enum Found {
     Idle(PublishChannel<ConfirmChannel>),
-    Opening(Claim),
+    Opening(Claim<Lease>),
 }
 
 impl Pool {
@@ -69,7 +69,7 @@ impl Pool {
     }
 
     /// Takes over an opening that its caller has given up, or starts one.
-    fn claim_opening(self: &Arc<Self>, usage: &Usage) -> Result<Claim, UsageError> {
+    fn claim_opening(self: &Arc<Self>, usage: &Usage) -> Result<Claim<Lease>, UsageError> {
         if let Some(claim) = self.openings.take_over(usage) {
             return Ok(claim);
         }

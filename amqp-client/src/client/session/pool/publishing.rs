@@ -9,7 +9,6 @@ use std::time::Duration;
 use amqp_codec::{MethodId, ShortStr};
 use tokio::time::Instant;
 
-use super::idle::{Idle, LINGER};
 use super::{Pool, Purpose};
 use crate::api::{Channel, ConfirmChannel, OpeningChannel, TxChannel};
 use crate::client::broker_errors::{ErrorClass, is_low_on_disk};
@@ -134,24 +133,6 @@ impl Pool {
         let opened = async { self.in_turn(Purpose::Publishing, start).await?.await }.await;
         self.note_opening(opened.as_ref().err());
         opened
-    }
-
-    /// Returns a channel in transaction mode, with nothing to commit.
-    pub(in crate::client) async fn tx_channel(&self) -> Result<PublishChannel<TxChannel>, Error> {
-        if let Some(Idle::Tx(channel)) = self.idle.take(|idle| matches!(idle, Idle::Tx(_))) {
-            return Ok(channel);
-        }
-        self.publishing_channel(OpeningChannel::opened_for_tx).await
-    }
-
-    /// Takes back a channel with nothing to commit.
-    ///
-    /// A quorum queue that was once full drops the commits of the channels that it knew then, and
-    /// nothing shows that. So a channel is only passed on while it is young.
-    pub(in crate::client) fn give_back_tx(&self, channel: PublishChannel<TxChannel>) {
-        if channel.age() < LINGER && !self.connection.broker().misnumbers_stream_messages {
-            self.keep(Idle::Tx(channel));
-        }
     }
 
     /// Returns the exchanges that a channel has published to, or `None` if they are not all known.

@@ -5,27 +5,20 @@
 //! for a queue without a leader. A shared channel that still confirms other messages therefore
 //! keeps them until the timeouts have ended, and only the silent routing keys get a *substitute*.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_codec::ShortStr;
 use tokio::time::Instant;
 
-use super::{Lease, Pool};
-use crate::client::session::lazy::{Opened, Slot};
+use super::Pool;
+use super::lease::{Lease, Substitute};
+use crate::client::session::lazy::Opened;
 use crate::config::ConfirmOptions;
 use crate::error::Error;
-use crate::mutex::Mutex;
 
 /// With more silent routing keys, the whole channel is replaced.
 const MAX_KEYS: usize = 16;
-
-#[derive(Default)]
-pub(super) struct Substitute {
-    routing_keys: Mutex<HashSet<ShortStr<'static>>>,
-    channel: Slot<Lease>,
-}
 
 impl Lease {
     /// Gives later messages with this routing key another channel, unless an alarm is the cause.
