@@ -18,7 +18,7 @@
 //! Copying can add a character that cannot be seen, such as a no-break space. If the URI is faulty, the error names that
 //! character. If it is valid, for example because the character ends the virtual host, a warning is logged.
 //!
-//! A host name that is not ASCII needs the feature `tokio`. Without it, write the name in its `xn--` form.
+//! A host name that is not ASCII needs the feature `idna`. Without it, write the name in its `xn--` form.
 
 // The `url` crate only converts international host names, because it follows the rules of web browsers. It does not
 // distinguish an empty user name or password from an absent one, and it removes a virtual host called `.` or `..`.

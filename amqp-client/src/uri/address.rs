@@ -74,13 +74,10 @@ fn parse_host(host: &str) -> Result<String, UriError> {
             _ => address.to_string(),
         });
     }
-    let name: String = decode(host, Part::Host)?;
-    #[cfg(feature = "tokio")]
-    let name: String = match name.is_ascii() {
+    let name = decode(host, Part::Host)?;
+    let name = match name.is_ascii() {
         true => name,
-        false => url::Host::parse(&name)
-            .map_err(|_| UriError::Host)?
-            .to_string(),
+        false => to_ascii(&name)?,
     };
     // Allows only the characters of `reg-name` in RFC 3986: unreserved characters and sub-delims. With other
     // characters, such as `:`, a part of the name could later be mistaken for a port or an address.
@@ -90,4 +87,15 @@ fn parse_host(host: &str) -> Result<String, UriError> {
     } else {
         Err(UriError::Host)
     }
+}
+
+#[cfg(feature = "idna")]
+fn to_ascii(name: &str) -> Result<String, UriError> {
+    let host = url::Host::parse(name).map_err(|_| UriError::Host)?;
+    Ok(host.to_string())
+}
+
+#[cfg(not(feature = "idna"))]
+fn to_ascii(_name: &str) -> Result<String, UriError> {
+    Err(UriError::InternationalHost)
 }

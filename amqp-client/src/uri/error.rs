@@ -26,6 +26,12 @@ pub enum UriError {
         "the host of the URI is neither a name nor an address (an IPv6 address needs brackets)"
     )]
     Host,
+    /// The host is not ASCII, and the crate was built without the feature `idna`.
+    #[error(
+        "the host of the URI is not ASCII: write an international name in its `xn--` form, or \
+         enable the feature `idna` of amqp-client"
+    )]
+    InternationalHost,
     /// The port is not a number from 1 to 65535.
     #[error("the port of the URI is not a number from 1 to 65535")]
     Port,

@@ -172,6 +172,19 @@ fn hosts_are_names_and_addresses() {
         ("amqp://[::ffff:10.0.0.1]", "::ffff:a00:1"),
         ("amqp://rabbit_mq", "rabbit_mq"),
         ("amqp://Rabbit-1.example.COM.", "Rabbit-1.example.COM."),
+        ("amqp://xn--bcher-kva.example", "xn--bcher-kva.example"),
+        ("amqp://a%2Cb", "a,b"),
+        // Browsers read these hosts as IPv4 addresses, but this parser leaves them unchanged.
+        ("amqp://0x7f.1", "0x7f.1"),
+        ("amqp://2130706433", "2130706433"),
+    ] {
+        assert_eq!(parse(text).host(), Some(host), "{text}");
+    }
+}
+
+#[test]
+fn a_host_that_is_not_ascii_needs_a_feature() {
+    for (text, host) in [
         ("amqp://b%C3%BCcher.example", "xn--bcher-kva.example"),
         ("amqp://b\u{fc}cher.example", "xn--bcher-kva.example"),
         ("amqp://B\u{dc}CHER.example", "xn--bcher-kva.example"),
@@ -180,15 +193,18 @@ fn hosts_are_names_and_addresses() {
             "xn--bcher-kva.example",
         ),
         ("amqp://fa\u{df}.example", "xn--fa-hia.example"),
-        ("amqp://\u{ff4d}\u{ad}q", "mq"),
+        ("amqp://\u{ff4d}q", "mq"),
         ("amqp://\u{ff11}\u{ff12}\u{ff17}.1", "127.0.0.1"),
-        ("amqp://a%2Cb", "a,b"),
-        // Browsers read these hosts as IPv4 addresses, but this parser leaves them unchanged.
-        ("amqp://0x7f.1", "0x7f.1"),
-        ("amqp://2130706433", "2130706433"),
+        ("amqp://b\u{fc}cher:1,mq2", "xn--bcher-kva"),
     ] {
-        assert_eq!(parse(text).host(), Some(host), "{text}");
+        if cfg!(feature = "idna") {
+            assert_eq!(parse(text).host(), Some(host), "{text}");
+        } else {
+            assert_eq!(error(text), UriError::InternationalHost, "{text}");
+        }
     }
+    let advice = UriError::InternationalHost.to_string();
+    assert!(advice.contains("`xn--`") && advice.contains("`idna`"));
 }
 
 #[test]
@@ -409,7 +425,7 @@ fn one_string_names_a_cluster() {
             "[::1]:1,[::2],10.0.0.1",
             &["::1 1", "::2 5672", "10.0.0.1 5672"],
         ),
-        (":1,b\u{fc}cher", &["localhost 1", "xn--bcher-kva 5672"]),
+        (":1,mq2", &["localhost 1", "mq2 5672"]),
     ] {
         check(&format!("amqp://app:p,w@{hosts}/v"), expected);
     }
@@ -761,16 +777,12 @@ fn any_host() -> impl Strategy<Value = String> {
     prop_oneof![
         "[A-Za-z0-9._~!$&'()*+,;=-]{1,40}",
         any::<std::net::Ipv4Addr>().prop_map(|address| address.to_string()),
-        any::<[u8; 16]>().prop_map(|bytes| {
-            match url::Host::parse(&format!("[{}]", std::net::Ipv6Addr::from(bytes))) {
-                // Uses the canonical notation of `url`, so that the host round-trips unchanged.
-                Ok(url::Host::Ipv6(_)) => url::Host::<String>::Ipv6(bytes.into())
-                    .to_string()
-                    .trim_matches(['[', ']'])
-                    .to_owned(),
-                other => panic!("not an IPv6 address: {other:?}"),
-            }
-        }),
+        // An IPv4 address inside would be written in another way than by std.
+        any::<std::net::Ipv6Addr>()
+            .prop_filter("has no IPv4 address", |address| address
+                .to_ipv4_mapped()
+                .is_none())
+            .prop_map(|address| address.to_string()),
     ]
 }
 

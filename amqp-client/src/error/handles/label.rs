@@ -24,7 +24,7 @@ pub(super) fn uri(error: &UriError) -> &'static str {
         UriError::Scheme => "wrong scheme",
         UriError::Character { .. } => "stray character",
         UriError::Invisible { .. } => "invisible character",
-        UriError::Host => "bad host",
+        UriError::Host | UriError::InternationalHost => "bad host",
         UriError::Port => "bad port",
         UriError::PercentEncoding { .. }
         | UriError::Utf8 { .. }
