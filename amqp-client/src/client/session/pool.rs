@@ -157,8 +157,8 @@ impl Pool {
 
     /// Whether a channel can be had without waiting for another one to close.
     pub(in crate::client) fn has_free_channel(&self) -> bool {
-        let may_open = self.connection.open_channels() < self.channel_max();
-        self.idle.has(|_| true) || (may_open && !self.budget.is_spent())
+        let may_open = || self.connection.open_channels() < self.channel_max();
+        self.idle.has(|_| true) || (may_open() && !self.budget.is_spent())
     }
 
     /// Opens a channel for a consumer or for the topology.
