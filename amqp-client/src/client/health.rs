@@ -134,7 +134,7 @@ impl Health {
         }
         let not_restored = parts.topology.not_restored();
         causes.extend(not_restored.into_iter().map(NotReady::Topology));
-        causes.extend(parts.obstacles.all().into_iter().map(NotReady::Handling));
+        causes.extend(parts.problems.all().into_iter().map(NotReady::Handling));
         let metrics = parts.recorder.metrics();
         Health {
             causes,

@@ -5,8 +5,8 @@ use std::sync::atomic::AtomicU64;
 
 use tokio::sync::watch;
 
-use super::consume::feeds::Feeds;
-use super::consume::state::ConsumeState;
+use super::consume::client_state::ConsumeState;
+use super::consume::subscription_state::registry::Feeds;
 use super::ids::Ids;
 use super::metrics::recorder::Recorder;
 use super::options::ClientOptions;
@@ -15,7 +15,7 @@ use super::publish::transaction::Transactions;
 use super::publish::warnings::Warnings;
 use super::session::connections::{Connections, Handle};
 use super::topology::writer::Writer;
-use super::worker::obstacles::Obstacles;
+use super::worker::health_problems::Problems;
 
 /// Does not keep the client open, because the recovery task holds it.
 pub(super) struct Parts {
@@ -23,7 +23,7 @@ pub(super) struct Parts {
     pub(super) topology: Arc<Writer>,
     pub(super) consume: Arc<ConsumeState>,
     pub(super) recorder: Arc<Recorder>,
-    pub(super) obstacles: Arc<Obstacles>,
+    pub(super) problems: Arc<Problems>,
     pub(super) transactions: Arc<Transactions>,
 }
 
@@ -48,7 +48,7 @@ impl Parts {
             topology,
             consume,
             recorder,
-            obstacles: Arc::default(),
+            problems: Arc::default(),
             transactions: Arc::new(Transactions::new()),
         }
     }

@@ -7,15 +7,15 @@ use std::sync::Arc;
 
 use amqp_codec::{MethodId, ShortStr};
 
-use super::acks::Acks;
+use super::ack_mode::Acks;
+use super::client_state::ConsumeState;
 use super::delivery::{Delivery, Received};
-use super::delivery_limit::{DeliveryLimit, Occasion, Way};
-use super::feed::{Feed, Inlet, Source};
-use super::life::{Cause, Trigger};
-use super::state::ConsumeState;
+use super::delivery_limit::{DeliveryLimit, GiveBack, Occasion};
 use super::stream::IsStream;
 use super::stream::position::Track;
-use super::{ending, give_back};
+use super::subscription_state::lifecycle::{Cause, Trigger};
+use super::subscription_state::{Feed, Inlet, Source};
+use super::{end_consumer, safe_requeue};
 use crate::api::{Channel, Consume};
 use crate::client::session::pool::{GetCall, GetChannel, Pool};
 use crate::error::{Error, ErrorKind, UsageError};
@@ -33,7 +33,7 @@ pub(in crate::client) async fn get(
     if IsStream::declared(&consume, &shared.topology) == IsStream::Yes {
         return Err(UsageError::NotForStreams(MethodId::BASIC_GET).into());
     }
-    ending::wait_for_dropped(shared, queue).await;
+    end_consumer::wait_for_dropped(shared, queue).await;
     let reading = &(MethodId::BASIC_GET, queue.clone());
     let attempt = |pool: Arc<Pool>| async move {
         if !*shared.connections.consuming.borrow() {
@@ -71,7 +71,7 @@ pub(in crate::client) async fn get(
             facts: shared.topology.facts(source.queue()),
             broker,
         };
-        if limit.way(Occasion::Failed, (&*got.delivery).into()) == Way::Copy {
+        if limit.how_to_give_back(Occasion::Failed, (&*got.delivery).into()) == GiveBack::Copy {
             source.save_later(&got.delivery);
         }
         hold_until_settled(shared.clone(), share, source.clone(), limit);
@@ -104,7 +104,7 @@ fn hold_until_settled(
     shared.connections.runtime.clone().spawn(async move {
         source.drained().await;
         if source.feed.change(|life| life.window.close(source.key)) > 0 {
-            give_back::save_waiting(&shared, &source, &limit).await;
+            safe_requeue::save_waiting(&shared, &source, &limit).await;
             source.feed.advance(Trigger::Stop(Cause::Dropped));
         }
         drop(share);

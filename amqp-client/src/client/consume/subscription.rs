@@ -10,14 +10,14 @@ use amqp_codec::ShortStr;
 use futures_core::Stream;
 use tokio::time::timeout;
 
-use super::acks::Acks;
+use super::ack_mode::Acks;
+use super::client_state::ConsumeState;
+use super::consumer_task;
 use super::delivery::Delivery;
-use super::feed::Feed;
-use super::life::{Cause, SubscriptionPhase, Trigger};
-use super::owner;
 use super::prefetch::PrefetchEvent;
 use super::reader::{Item, Reader};
-use super::state::ConsumeState;
+use super::subscription_state::Feed;
+use super::subscription_state::lifecycle::{Cause, SubscriptionPhase, Trigger};
 use crate::api::{Canceller, Consume};
 use crate::boxed::SyncBoxed;
 use crate::client::session::connections::Handle;
@@ -115,7 +115,7 @@ impl Subscription {
                 _handle: handle,
                 reader: Reader { client, feed },
             };
-            owner::start(&subscription.reader.client, &subscription.reader.feed).await?;
+            consumer_task::start(&subscription.reader.client, &subscription.reader.feed).await?;
             Ok(subscription)
         })
     }

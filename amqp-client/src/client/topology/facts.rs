@@ -123,6 +123,11 @@ impl QueueFacts {
     pub(in crate::client) fn is_limited(&self) -> bool {
         self.max_length.or(self.max_length_bytes).is_some()
     }
+
+    /// Whether the queue has a known limit, and is not known to refuse what does not fit.
+    pub(in crate::client) fn may_drop_head(&self) -> bool {
+        self.is_limited() && self.rejects_publish != Fact::Yes
+    }
 }
 
 fn auto_delete_of(queue_type: Option<QueueType>) -> Fact {

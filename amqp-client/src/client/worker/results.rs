@@ -1,9 +1,9 @@
 //! Publishes the messages that a handler returns, before their delivery is acked.
 //!
 //! Most calls have one result, which is confirmed at the first attempt, without a timer or an
-//! allocation. All others go on in [`waiting`]. The handler's time limit and attempts do not count.
+//! allocation. All others go on in [`unconfirmed`]. The handler's time limit and attempts do not count.
 
-mod waiting;
+mod unconfirmed;
 
 use std::future::ready;
 use std::iter::once;
@@ -11,10 +11,10 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
 
-use self::waiting::{Wait, Waiters};
-use super::attempts::Completion;
-use super::failure::{Blame, Failed};
-use super::retries::Failures;
+use self::unconfirmed::{Wait, Waiters};
+use super::handlers::error::{Blame, Failed};
+use super::retries::attempts::Completion;
+use super::retries::retry_or_park::Failures;
 use crate::boxed::Boxed;
 use crate::client::consume::delivery::{Delivery, Verdict};
 use crate::client::publish::deadline::poll_once;

@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use super::{Delivery, Verdict};
-use crate::client::consume::life::{Trigger, Wake};
+use crate::client::consume::prefetch::replacement_plan::{self, Reason};
 use crate::client::consume::prefetch::{PrefetchEvent, SHORTEST_TIMEOUT};
-use crate::client::consume::replacement::{self, Reason};
+use crate::client::consume::subscription_state::lifecycle::{Trigger, Wake};
 
 /// A call is slow from this share of the timeout. A message can wait behind two calls if the first
 /// batch was not full, or if the prefetch has just been raised. Three calls must therefore fit.
@@ -85,7 +85,7 @@ impl Delivery {
         let mut situation = current.situation(received.client.topology.facts(received.queue()));
         let counts = spare.iter().map(|delivery| delivery.delivery_count());
         situation.highest_waiting = counts.fold(situation.highest_waiting, u64::max);
-        if !has_excess || replacement::plan(reason, &situation).is_none() {
+        if !has_excess || replacement_plan::plan(reason, &situation).is_none() {
             return false;
         }
 

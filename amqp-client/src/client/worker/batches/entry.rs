@@ -1,4 +1,4 @@
-//! One attempt of a message in a batch, and the way back for its result.
+//! One attempt of a message in a batch, and who gets its result.
 
 use std::sync::Arc;
 
@@ -7,10 +7,10 @@ use tokio::time::Instant;
 use tracing::Span;
 
 use crate::client::consume::delivery::Delivery;
-use crate::client::worker::attempts::succeed;
-use crate::client::worker::concurrency::Permit;
-use crate::client::worker::failure::Failed;
-use crate::client::worker::retries::Failures;
+use crate::client::worker::handlers::concurrency::Permit;
+use crate::client::worker::handlers::error::Failed;
+use crate::client::worker::retries::attempts::succeed;
+use crate::client::worker::retries::retry_or_park::Failures;
 
 /// Dropping an entry ends the work on its message, and settles nothing.
 pub(super) struct Entry {

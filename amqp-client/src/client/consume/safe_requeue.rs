@@ -1,0 +1,284 @@
+//! Gives messages back to their queue of the client's own accord, without losing one.
+//!
+//! A quorum queue drops a message even at a requeue in two cases. Before RabbitMQ 4.3, a requeue
+//! counts as a failure, which can be one too many. Since 4.3, a dead letter keeps its count, so it
+//! can arrive above the limit of its new queue. The client *saves* such a message instead: it
+//! publishes a copy to the end of the queue, and acks the original after the confirm.
+
+pub(in crate::client) mod temporary_exchange;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use amqp_codec::{MethodId, ShortStr};
+use tokio::time::timeout;
+
+use self::temporary_exchange::TemporaryExchange;
+use super::client_state::ConsumeState;
+use super::delivery_limit::{DeliveryLimit, GiveBack, Occasion};
+use super::subscription_state::{Source, Unsaved};
+use crate::api::{ConfirmChannel, Consumer};
+use crate::client::broker_errors::{ErrorClass, is_due_to_message};
+use crate::client::session::connections::Route;
+use crate::client::session::pool::Pool;
+use crate::client::topology::facts::Fact;
+use crate::declare::QueueType;
+use crate::error::{Chain, Error, OneLine, UsageError};
+use crate::proto;
+
+/// Requeues or saves the unread messages of a consumer that has ended.
+pub(super) async fn unread(
+    shared: &ConsumeState,
+    source: &Source,
+    consumer: &Consumer,
+    limit: &DeliveryLimit,
+) {
+    if source.needs_acks() && !source.is_revoked() {
+        let needs_copy = |message: &proto::Delivery| {
+            limit.how_to_give_back(Occasion::Unhandled, message.into()) == GiveBack::Copy
+        };
+        for message in consumer.take_unread(needs_copy) {
+            source.save_later(&message);
+        }
+    }
+    consumer.give_back();
+    save_waiting(shared, source, limit).await;
+}
+
+/// Makes the first unread message of a cancelled consumer the only one that a crash can count
+/// against. The subscription keeps it, so that it cannot go from consumer to consumer. Others that
+/// cannot go back stay too, and the application gets those first that are nearest to the limit.
+pub(super) async fn behind_suspect(
+    shared: &ConsumeState,
+    source: &Source,
+    consumer: &Consumer,
+    limit: &DeliveryLimit,
+) {
+    let how =
+        |message: &proto::Delivery| limit.how_to_give_back(Occasion::Isolation, message.into());
+    let mut is_first = true;
+    let mut kept = consumer
+        .take_unread(|message| std::mem::take(&mut is_first) || how(message) != GiveBack::Requeue);
+    consumer.give_back();
+
+    kept.sort_by_key(|message| Reverse(message.delivery_count()));
+    let mut endangered = VecDeque::new();
+    for (index, message) in kept.iter_mut().enumerate().rev() {
+        if index > 0 && how(message) == GiveBack::Copy {
+            endangered.push_front(Unsaved::new(message, source.queue()));
+        }
+        consumer.put_back(message);
+    }
+    if endangered.is_empty() {
+        return;
+    }
+
+    let tag = |message: &Unsaved| message.original.tag().number();
+    let mut saved = BTreeSet::from_iter(endangered.iter().map(tag));
+    save(shared, source.queue(), &mut endangered, limit).await;
+    for unsaved in &endangered {
+        saved.remove(&tag(unsaved));
+    }
+    for mut message in consumer.take_unread(|message| saved.contains(&message.tag().number())) {
+        message.disarm();
+    }
+}
+
+/// Saves the messages that [wait for it](Source::save_later). Returns whether there were any.
+pub(super) async fn save_waiting(
+    shared: &ConsumeState,
+    source: &Source,
+    limit: &DeliveryLimit,
+) -> bool {
+    let mut messages = source.take_unsaved();
+    if messages.is_empty() {
+        return false;
+    }
+    // The box keeps the future of each consumer small.
+    let saving = Box::pin(save(shared, source.queue(), &mut messages, limit)).await;
+
+    // This is harmless if the queue has a higher limit than the client knows. A message from a get
+    // has to count as failed, or a bad one would stay at the head of its queue for ever.
+    for message in &messages {
+        let _ = match source.consumer {
+            Some(_) => message.original.requeue(),
+            None => message.original.requeue_as_failed(),
+        };
+    }
+    if saving == Saving::Tried && !messages.is_empty() {
+        let count = limit.facts.delivery_limit.map(|_| messages.len() as u64);
+        shared.report_loss(source.queue(), count);
+    }
+    true
+}
+
+/// Takes each message that it has saved out of `messages`.
+pub(super) async fn save(
+    shared: &ConsumeState,
+    queue: &ShortStr<'static>,
+    messages: &mut VecDeque<Unsaved>,
+    limit: &DeliveryLimit,
+) -> Saving {
+    // The other half of the deadline is for the acks and the close.
+    let time = shared.options.close_deadline() / 2;
+    let total = messages.len();
+    let attempt = async {
+        if limit.facts.counts_deliveries != Fact::Yes && cannot_drop(shared, queue).await {
+            return Ok(Saving::Needless);
+        }
+        let copies = messages.iter().map(|message| &message.copy);
+        if TemporaryExchange::is_needed(copies, limit) {
+            let keep_keys = async {
+                let exchange = TemporaryExchange::open(shared, queue).await?;
+                publish_copies(shared, Some(&exchange), messages).await
+            };
+            // After any failure, a copy without its keys is better than none.
+            let _ = timeout(time / 2, keep_keys).await;
+        }
+        if !messages.is_empty() {
+            publish_copies(shared, None, messages).await?;
+        }
+        Ok::<_, Error>(Saving::Tried)
+    };
+    let error = match timeout(time, attempt).await {
+        Ok(Ok(Saving::Needless)) => return Saving::Needless,
+        Ok(Err(error)) => Some(error),
+        Ok(Ok(Saving::Tried)) | Err(_) => None,
+    };
+    tracing::warn!(
+        queue = %OneLine(queue),
+        messages = total,
+        saved = total - messages.len(),
+        error = error.as_ref().map(|error| tracing::field::display(Chain(error))),
+        "messages may reach the delivery limit of their queue, so copies go to its end: if the \
+         queue has a higher limit or a dead-letter exchange, state that in the topology"
+    );
+    Saving::Tried
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Saving {
+    Needless,
+    Tried,
+}
+
+/// Whether the broker says that the queue is gone, or that it is a classic one. There the count of
+/// a message is only a header from its publisher.
+async fn cannot_drop(shared: &ConsumeState, queue: &ShortStr<'static>) -> bool {
+    let reading = (MethodId::BASIC_CONSUME, queue.clone());
+    let ask = |pool: Arc<Pool>| async move { shared.topology.ask_queue_type(&pool, queue).await };
+    let connections = &shared.connections;
+    match connections
+        .on_connection(Route::Reading(&reading), ask)
+        .await
+    {
+        Ok(queue_type) => queue_type == Some(QueueType::Classic),
+        Err(error) => ErrorClass::of(&error) == ErrorClass::Gone,
+    }
+}
+
+/// Acks each message whose copy is confirmed, and takes it out of `messages`. Is cancel safe.
+async fn publish_copies(
+    shared: &ConsumeState,
+    exchange: Option<&TemporaryExchange>,
+    messages: &mut VecDeque<Unsaved>,
+) -> Result<(), Error> {
+    // During an alarm, a publish would block the connection of the consumers.
+    let open = async || {
+        let open = |pool: Arc<Pool>| async move { pool.channel().await?.confirm_select().await };
+        let connections = &shared.connections;
+        connections
+            .on_connection(Route::SecondConnection, open)
+            .await
+    };
+    let mut channel = open().await?;
+    let mut result = publish_first(messages.len(), &channel, exchange, messages).await;
+    if !has_refused_a_message(&channel) || messages.len() == 1 {
+        return result;
+    }
+
+    // The close has failed the other copies too, and does not say which one was refused. Those
+    // that were tried move to the back.
+    for _ in 0..messages.len() {
+        if has_refused_a_message(&channel) {
+            channel = open().await?;
+        }
+        if let Err(error) = publish_first(1, &channel, exchange, messages).await {
+            messages.rotate_left(1);
+            result = Err(error);
+        }
+    }
+    result
+}
+
+fn has_refused_a_message(channel: &ConfirmChannel) -> bool {
+    let closed = channel.close_reason();
+    closed.is_some_and(|closed| is_due_to_message(&UsageError::ChannelClosed(closed)))
+}
+
+/// Like [`publish_copies`], for the first `count` messages, which are sent together.
+async fn publish_first(
+    count: usize,
+    channel: &ConfirmChannel,
+    exchange: Option<&TemporaryExchange>,
+    messages: &mut VecDeque<Unsaved>,
+) -> Result<(), Error> {
+    let mut confirms = Vec::new();
+    for message in messages.iter().take(count) {
+        let copy = message.copy.through(exchange.map(TemporaryExchange::name));
+        confirms.push(
+            channel
+                .publish(copy.exchange, copy.routing_key, copy.message)
+                .await,
+        );
+    }
+    let mut result = Ok(());
+    let mut failed = 0;
+    for confirm in confirms {
+        let outcome = match confirm {
+            Ok(confirm) => confirm.await.into_result(),
+            Err(unsent) => Err(unsent.into()),
+        };
+        match outcome.is_ok() {
+            // If the channel has ended, the queue has dropped the original, or has both.
+            true => _ = messages.remove(failed).map(|saved| saved.original.ack()),
+            false => failed += 1,
+        }
+        result = result.and(outcome);
+    }
+    result
+}
+
+/// Reports that messages have gone back unread. `count` is the highest among them.
+pub(super) fn report(shared: &ConsumeState, source: &Source, count: u64, limit: &DeliveryLimit) {
+    if limit.is_possible() && limit.is_near(count) {
+        tracing::warn!(
+            queue = %OneLine(source.queue()),
+            delivery_count = count,
+            "unread messages went back to a quorum queue, which removes them at its delivery limit: \
+             look for a message that crashes the process, or for what interrupts the consumer, or \
+             use a lower prefetch"
+        );
+    }
+    report_if_dropped(shared, source, count, None, limit);
+}
+
+/// Reports a loss if a message with this count has gone back, that was one failure too many, and
+/// the topology shows no queue that gets the dead letter.
+pub(super) fn report_if_dropped(
+    shared: &ConsumeState,
+    source: &Source,
+    count: u64,
+    routing_key: Option<ShortStr<'static>>,
+    limit: &DeliveryLimit,
+) {
+    if source.counts_returns()
+        && limit.is_last_delivery(count)
+        && !shared
+            .topology
+            .keeps_dead_letter(source.queue(), routing_key)
+    {
+        shared.report_loss(source.queue(), None);
+    }
+}

@@ -1,0 +1,166 @@
+//! Starts a consumer.
+
+use std::sync::Arc;
+
+use amqp_codec::MethodId;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::api::{Channel, Connection, Consume};
+use crate::client::broker_errors::ErrorClass;
+use crate::client::consume::ack_mode::Acks;
+use crate::client::consume::client_state::ConsumeState;
+use crate::client::consume::subscription_state::Inlet;
+use crate::client::consume::tx::committer::Committer;
+use crate::client::session::pool::Pool;
+use crate::client::topology::facts::Fact;
+use crate::client::topology::key::Key;
+use crate::declare::QueueType;
+use crate::driver::Event;
+use crate::error::{Error, ErrorKind};
+use crate::proto::{ChannelId, KnownType};
+
+/// Starts a consumer on a channel of its own.
+pub(in crate::client::consume) async fn open(
+    shared: &ConsumeState,
+    pool: &Arc<Pool>,
+    consume: &Consume,
+    acks: Acks,
+) -> Result<Inlet, Error> {
+    if acks == Acks::InTransactions {
+        let (channel, committer) = Committer::open(pool, &consume.method.queue).await?;
+        return consume_on(shared, pool, consume, channel, Some(committer)).await;
+    }
+    let channel = match consume.method.no_ack {
+        // The messages of a consumer that starts after its timeout would be lost.
+        true => pool.new_channel().await?,
+        false => pool.channel().await?,
+    };
+    consume_on(shared, pool, consume, channel, None).await
+}
+
+/// Starts a consumer on the channel of another one, as a successor in transaction mode needs.
+pub(super) async fn open_beside(
+    shared: &ConsumeState,
+    pool: &Pool,
+    consume: Consume,
+    other: &Inlet,
+) -> Result<Inlet, Error> {
+    // The consumers of a channel need different tags.
+    let consume: Consume = consume.tag(shared.ids.next());
+    let channel: Channel = other.channel.share();
+    consume_on(shared, pool, &consume, channel, other.committer.clone()).await
+}
+
+async fn consume_on(
+    shared: &ConsumeState,
+    pool: &Pool,
+    consume: &Consume,
+    channel: Channel,
+    committer: Option<Arc<Committer>>,
+) -> Result<Inlet, Error> {
+    let mut sent = consume.clone();
+    let name = shared.topology.name(&consume.method.queue)?;
+    sent.method.queue = name.clone();
+    let known = match shared.topology.facts(&consume.method.queue).queue_type {
+        Some(QueueType::Quorum) => Some(KnownType::Quorum),
+        // The consumer may be on the spare connection, which has not declared the queue.
+        Some(_) | None => {
+            let session = shared.connections.session.borrow().clone();
+            let other = session.filter(|session| !std::ptr::eq(&*session.main, pool));
+            other.and_then(|session| session.main.connection.queue_type(&name))
+        }
+    };
+    if let Some(known) = known {
+        channel.note_queue_type(&name, known);
+    }
+    let reading = (MethodId::BASIC_CONSUME, consume.method.queue.clone());
+    let mut attempt = Attempt {
+        shared,
+        consume,
+        connection: &pool.connection,
+        channel: channel.id(),
+        committer: committer.clone(),
+        is_answered: false,
+    };
+    let consumer = shared
+        .connections
+        .quarantine
+        .watch(reading, name, &pool.connection, channel.consume(sent))
+        .await;
+    attempt.is_answered = !matches!(&consumer, Err(error) if error.kind() == ErrorKind::Timeout);
+    Ok(Inlet {
+        consume: consume.clone(),
+        broker: pool.connection.broker(),
+        channel,
+        consumer: Some(consumer?),
+        committer: committer.inspect(|committer| committer.add_consumer()),
+    })
+}
+
+/// Cleans up if the client gives up on a basic.consume. The broker may have begun to deliver.
+struct Attempt<'a> {
+    shared: &'a ConsumeState,
+    consume: &'a Consume,
+    connection: &'a Connection,
+    channel: ChannelId,
+    committer: Option<Arc<Committer>>,
+    is_answered: bool,
+}
+
+impl Attempt<'_> {
+    /// The late answer may be the only news that the queue is gone.
+    fn repair_if_missing(&self) {
+        // Such a queue would come back without a reader, and fill.
+        if self
+            .shared
+            .topology
+            .facts(&self.consume.method.queue)
+            .auto_delete
+            == Fact::Yes
+        {
+            return;
+        }
+        let mut events = self.connection.events();
+        let own = self.channel;
+        let topology = self.shared.topology.clone();
+        let queue = Key::Queue(self.consume.method.queue.clone());
+        let repair = async move {
+            while let Some(event) = events.next().await {
+                if let Event::ChannelClosed { channel, closed } = event
+                    && channel == own
+                {
+                    if ErrorClass::of_close(&closed) == ErrorClass::Gone {
+                        topology.check(&queue);
+                    }
+                    return;
+                }
+            }
+        };
+        let deadline = self.shared.options.call_deadline();
+        let runtime = &self.shared.connections.runtime;
+        runtime.spawn(async move { timeout(deadline, repair).await });
+    }
+}
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        if self.is_answered {
+            return;
+        }
+        if self.consume.method.no_ack {
+            self.shared.report_loss(&self.consume.method.queue, None);
+        }
+        self.repair_if_missing();
+        if let Some(committer) = self.committer.take() {
+            let open: watch::Receiver<()> = self.shared.open_consumers.subscribe();
+            self.shared.connections.runtime.spawn(async move {
+                // The first commit waits behind the consume and its cancel. The requeues of what
+                // arrives meanwhile belong to the second.
+                committer.flush().await;
+                committer.flush().await;
+                drop(open);
+            });
+        }
+    }
+}

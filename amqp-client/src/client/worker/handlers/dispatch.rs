@@ -1,0 +1,163 @@
+//! The loop that takes deliveries from a queue, and starts a handler for each while one is free.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+use tracing::Instrument;
+
+use super::calls::Calls;
+use super::concurrency::InProgress;
+use super::in_memory_retries::RetryScheduler;
+use super::stop::{Running, StopSignal};
+use super::task_pool::{SWEEP_INTERVAL, Start, Tasks};
+use crate::api::Consume;
+use crate::client::consume::ack_mode::Acks;
+use crate::client::consume::reader::Reader;
+use crate::client::consume::subscription::Subscription;
+use crate::client::worker::client_state::WorkerState;
+use crate::error::Error;
+
+/// The options that a worker and a server have in common.
+#[derive(Debug)]
+pub(in crate::client) struct Handling {
+    pub(in crate::client) queue: String,
+    /// A prefetch of 0 stands for the concurrency.
+    pub(in crate::client) consume: Consume,
+    pub(in crate::client) concurrency: u16,
+    pub(in crate::client) time_limit: Option<Duration>,
+}
+
+impl Handling {
+    pub(in crate::client) fn new(queue: String) -> Self {
+        Handling {
+            consume: Consume::new(&queue).prefetch(0),
+            queue,
+            concurrency: 10,
+            time_limit: None,
+        }
+    }
+
+    pub(in crate::client) fn calls(&self, client: &WorkerState) -> Arc<Calls> {
+        Calls::new(self.time_limit, client.consume.recorder.clone())
+    }
+
+    /// Checks all options, and returns those of the consumer.
+    pub(in crate::client) fn consume(&self) -> Result<Consume, Error> {
+        let method = self.consume.method()?;
+        if method.no_ack {
+            let error = "a worker or server needs acks: with no_ack, a stop would lose messages";
+            return Err(Error::other(error));
+        }
+        if self.time_limit == Some(Duration::ZERO) {
+            let error = "a time limit of zero leaves a handler no time: for no limit, set none";
+            return Err(Error::other(error));
+        }
+        if method.queue.as_bytes() != self.queue.as_bytes() {
+            let error = "the consume options of a worker or server must keep its queue";
+            return Err(Error::other(error));
+        }
+        Ok(match self.consume.prefetch {
+            0 => self.consume.clone().prefetch(self.concurrency),
+            _ => self.consume.clone(),
+        })
+    }
+}
+
+/// How [`each`] gets deliveries, and how many it takes at a time.
+pub(in crate::client) struct Dispatch {
+    pub(in crate::client) consume: Consume,
+    pub(in crate::client) acks: Acks,
+    /// The most deliveries in progress, apart from the retries that wait in memory.
+    pub(in crate::client) limit: u16,
+    pub(in crate::client) retries: RetryScheduler,
+    pub(in crate::client) signal: Arc<StopSignal>,
+    pub(in crate::client) calls: Arc<Calls>,
+}
+
+/// Consumes, and calls `start` for each delivery. When `stop` completes, takes no more deliveries,
+/// and waits for those in progress and for the end of the consumer.
+///
+/// # Errors
+/// Fails if the consumer cannot be started, or if the broker refuses to restart it for longer than
+/// `ClientOptions::give_up_consuming` allows.
+pub(in crate::client) async fn each(
+    client: &WorkerState,
+    options: Dispatch,
+    start: Start,
+    stop: impl Future<Output = ()>,
+) -> Result<(), Error> {
+    let subscription = Subscription::start_with(
+        client.handle.clone(),
+        client.consume.clone(),
+        options.consume.clone(),
+        options.acks,
+    );
+    let subscription = subscription.await?;
+    let queue = options.consume.method.queue.to_string();
+    let calls = options.calls.clone();
+    let running = start_dispatcher(subscription, options, start);
+    tokio::select! {
+        biased;
+        result = running.until(stop) => result,
+        never = Box::pin(calls.warn_of_standstills(&queue)) => match never {},
+    }
+}
+
+fn start_dispatcher(subscription: Subscription, options: Dispatch, start: Start) -> Running {
+    let signal = options.signal.clone();
+    let in_progress = Arc::<InProgress>::default();
+
+    // The caller may be outside of the runtime's threads, as the body of `main` is. From there,
+    // each delivery would wake another thread.
+    let (end, dispatching) = oneshot::channel();
+    let reader = subscription.reader();
+    let dispatcher = dispatch(reader, options, in_progress.clone(), start, end);
+    Running {
+        subscription,
+        signal,
+        in_progress,
+        dispatcher: tokio::spawn(dispatcher.in_current_span()),
+        dispatching,
+    }
+}
+
+/// Starts deliveries until `end` is closed or the subscription ends. Returns their tasks.
+async fn dispatch(
+    reader: Reader,
+    options: Dispatch,
+    in_progress: Arc<InProgress>,
+    mut start: Start,
+    mut end: oneshot::Sender<()>,
+) -> Tasks {
+    let Dispatch {
+        limit,
+        mut retries,
+        signal: stop,
+        ..
+    } = options;
+    let mut tasks = Tasks::default();
+    let mut sweep = pin!(sleep(SWEEP_INTERVAL));
+    loop {
+        let has_room = retries.has_room(in_progress.count(), limit.into());
+        tokio::select! {
+            biased;
+            () = end.closed() => return tasks,
+            () = retries.changed() => {}
+            // While there is room, the end of a delivery need not wake this task, which may be on another thread.
+            () = in_progress.one_is_over(), if !has_room => {}
+            // The prefetch alone is no limit, because old deliveries may still be in progress when
+            // the broker delivers more messages after a reconnect.
+            delivery = stop.unless_stopped(|cx| reader.poll_next(cx)), if has_room => match delivery {
+                Some(delivery) => start(&mut tasks, delivery, in_progress.add()),
+                None => return tasks,
+            },
+            () = &mut sweep, if !tasks.is_empty() => {
+                tasks.sweep();
+                sweep.as_mut().reset(Instant::now() + SWEEP_INTERVAL);
+            }
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Why a handler has failed.
+
+use std::any::Any;
+use std::error::Error;
+use std::fmt::{self, Display};
+use std::time::Duration;
+
+use crate::client::metrics::snapshot::Failure;
+use crate::error::Chain;
+
+type BoxError = Box<dyn Error + Send + Sync>;
+
+/// In characters.
+const LONGEST_EXCERPT: usize = 1000;
+
+/// An error of a [`Worker`](crate::client::Worker)'s handler that says whether a retry can help.
+///
+/// `?` converts any error or text into one that is retried. The worker recognises one that is
+/// [permanent](Self::permanent), or that tells of an [outage](Self::unavailable), only if this is
+/// the handler's error type. So that no other error can wrap and hide it, it does not implement
+/// [`Error`]. `{:#}` also shows the causes.
+#[derive(Debug)]
+pub struct HandlerError {
+    error: BoxError,
+    blame: Blame,
+}
+
+/// What a failure is due to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::client) enum Blame {
+    /// A retry may help.
+    Unknown,
+    Message,
+    Outage,
+}
+
+impl HandlerError {
+    /// A failure that no retry can mend, such as a body that cannot be parsed. The worker parks the message at once.
+    pub fn permanent(error: impl Into<BoxError>) -> Self {
+        HandlerError {
+            error: error.into(),
+            blame: Blame::Message,
+        }
+    }
+
+    /// Something that the handler needs for every message is unavailable, such as its database.
+    ///
+    /// The call counts as no attempt, and its messages keep their places. The worker begins no new
+    /// call, and repeats one with pauses of up to 5 seconds. It goes on in full when that call has
+    /// any other result. At its [time limit](crate::client::Worker::time_limit) the call fails as usual,
+    /// and the worker goes on waiting with the next message. In an outage,
+    /// [health](crate::client::NotReady::Handling) is not ready. The
+    /// [guide](crate::guide::retries#outages) has the details.
+    ///
+    /// **Do not return this for a failure that depends on the message**, because one such message
+    /// would hold up the worker for ever. The log has the id of the message that is repeated, or of
+    /// the first in its batch. A [`Server`](crate::client::Server) treats it like any other error.
+    pub fn unavailable(error: impl Into<BoxError>) -> Self {
+        HandlerError {
+            error: error.into(),
+            blame: Blame::Outage,
+        }
+    }
+
+    /// Whether the error was made by [`permanent`](Self::permanent).
+    pub fn is_permanent(&self) -> bool {
+        self.blame == Blame::Message
+    }
+
+    /// Whether the error was made by [`unavailable`](Self::unavailable).
+    pub fn is_unavailable(&self) -> bool {
+        self.blame == Blame::Outage
+    }
+}
+
+impl<E: Into<BoxError>> From<E> for HandlerError {
+    fn from(error: E) -> Self {
+        HandlerError {
+            error: error.into(),
+            blame: Blame::Unknown,
+        }
+    }
+}
+
+impl Display for HandlerError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match f.alternate() {
+            true => f.write_str(&with_causes(&*self.error)),
+            false => self.error.fmt(f),
+        }
+    }
+}
+
+/// A failed call of a handler.
+#[derive(Clone)]
+pub(in crate::client) struct Failed {
+    /// For the metrics.
+    pub(in crate::client) kind: Failure,
+    pub(in crate::client) text: String,
+    pub(in crate::client) with_causes: String,
+    pub(in crate::client) blame: Blame,
+}
+
+impl Failed {
+    /// Runs the application's `Display`, which may panic.
+    pub(super) fn error<E: Display + 'static>(error: &E) -> Self {
+        let any: &dyn Any = error;
+        Failed {
+            kind: Failure::Error,
+            text: error.to_string(),
+            with_causes: match any.downcast_ref::<BoxError>() {
+                Some(error) => with_causes(&**error),
+                None => format!("{error:#}"),
+            },
+            blame: match any.downcast_ref::<HandlerError>() {
+                Some(error) => error.blame,
+                None => Blame::Unknown,
+            },
+        }
+    }
+
+    pub(in crate::client) fn panic(text: String) -> Self {
+        Failed::plain(Failure::Panic, text)
+    }
+
+    pub(super) fn timeout(limit: Duration) -> Self {
+        let text: String = format!("the handler took longer than {limit:?}");
+        Failed::plain(Failure::Timeout, text)
+    }
+
+    /// For a result of the handler that cannot be published.
+    pub(in crate::client) fn of_result(text: String, blame: Blame) -> Self {
+        Failed {
+            blame,
+            ..Failed::plain(Failure::Error, text)
+        }
+    }
+
+    fn plain(kind: Failure, text: String) -> Self {
+        Failed {
+            kind,
+            with_causes: text.clone(),
+            text,
+            blame: Blame::Unknown,
+        }
+    }
+}
+
+/// Returns as much of an error as a header or a report of health can take.
+pub(in crate::client) fn excerpt(error: &str) -> String {
+    error.chars().take(LONGEST_EXCERPT).collect()
+}
+
+/// Adds the causes that the error does not show itself. The limit is for an error that is its own cause.
+fn with_causes(error: &dyn Error) -> String {
+    let causes = std::iter::successors(error.source(), |&cause| cause.source()).take(32);
+    causes.fold(format!("{error:#}"), |text, cause| {
+        let cause = cause.to_string();
+        match Chain::shows(&text, &cause) {
+            true => text,
+            false => format!("{text}: {cause}"),
+        }
+    })
+}

@@ -1,0 +1,286 @@
+//! Holds a worker's calls back while its handler says that something it needs is unavailable.
+//!
+//! ```text
+//!            a call returns `unavailable`
+//!  none ----------------------------------> ongoing --+ the probe returns `unavailable`,
+//!    ^                                        |  ^    | and is repeated after a pause
+//!    +----------------------------------------+  +----+
+//!     the probe has another result, or no message is left for it
+//! ```
+//!
+//! Each call waits in its own task, so no message changes its place. The call that has waited
+//! longest is the *probe*. One that runs into the time limit leaves that role to the next call.
+//!
+//! The broker can take the waiting messages back, as at a lost connection, and their calls then
+//! leave. A quorum queue counts that against each message, but may expire without a consumer. So
+//! there the next consumer holds only one message, which is saved if its count gets too high.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use amqp_codec::ShortStr;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::error::{Blame, Failed, excerpt};
+use super::stop::StopSignal;
+use crate::client::backoff::Backoff;
+use crate::client::consume::delivery::Delivery;
+use crate::client::metrics::snapshot::Failure;
+use crate::client::worker::health_problems::{Problem, Problems};
+use crate::mutex::Mutex;
+
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+
+/// How long an outage outlives its last message. Only a call can show its end, and nothing tells
+/// whether a message that has gone back will come again. A service that is not ready may get none.
+const WAIT_FOR_MESSAGE: Duration = Duration::from_secs(10);
+
+pub(in crate::client) struct Outage {
+    queue: String,
+    problems: Arc<Problems>,
+    stop: Arc<StopSignal>,
+    ongoing: Mutex<Option<Ongoing>>,
+    has_begun: Notify,
+    /// Is held by the probe. The other calls wait for it in their order.
+    turn: tokio::sync::Mutex<()>,
+}
+
+struct Ongoing {
+    since: Instant,
+    backoff: Backoff,
+    next: NextProbe,
+    problem: Problem,
+    /// The id of the message that the log has named last.
+    named_id: Option<ShortStr<'static>>,
+}
+
+/// Names a call in the log, because its message may be the true cause of the outage.
+struct CallName {
+    /// In a batch, that of the first message.
+    message_id: Option<ShortStr<'static>>,
+    messages: usize,
+}
+
+impl CallName {
+    fn of(messages: &[impl AsRef<Delivery>]) -> Self {
+        let first = messages.first().map(AsRef::as_ref);
+        let message_id = first.and_then(|first| first.message_id());
+        CallName {
+            message_id: message_id.map(ShortStr::into_owned),
+            messages: messages.len(),
+        }
+    }
+}
+
+#[derive(Clone)]
+struct NextProbe {
+    due: Instant,
+    last_failure: Failed,
+}
+
+/// What has become of a call.
+pub(in crate::client) enum Called<T> {
+    AtOnce(Result<T, Failed>),
+    AfterOutage(Result<T, Failed>),
+    /// The messages are settled, or the broker has taken them back.
+    Gone,
+    /// The worker has stopped during an outage with this error.
+    Stopped(Failed),
+}
+
+impl Outage {
+    pub(in crate::client) fn new(
+        queue: String,
+        problems: Arc<Problems>,
+        stop: Arc<StopSignal>,
+    ) -> Self {
+        Outage {
+            queue,
+            problems,
+            stop,
+            ongoing: Mutex::new(None),
+            has_begun: Notify::new(),
+            turn: tokio::sync::Mutex::new(()),
+        }
+    }
+
+    /// Makes the call for some messages, as often as it takes to get a result that is theirs.
+    pub(in crate::client) async fn call<T, F: Future<Output = Result<T, Failed>>>(
+        &self,
+        messages: &[impl AsRef<Delivery>],
+        call: impl Fn() -> F,
+    ) -> Called<T> {
+        if self.ongoing.lock().is_none()
+            && let Some(result) = self.unless_unavailable(messages, call().await)
+        {
+            return Called::AtOnce(result);
+        }
+        // The box keeps the task of each message small.
+        Box::pin(self.wait_out(messages, call)).await
+    }
+
+    async fn wait_out<T, F: Future<Output = Result<T, Failed>>>(
+        &self,
+        messages: &[impl AsRef<Delivery>],
+        call: impl Fn() -> F,
+    ) -> Called<T> {
+        let can_probe = || {
+            messages
+                .iter()
+                .any(|message| message.as_ref().is_outstanding())
+        };
+        for message in messages {
+            message.as_ref().save_in_outage().await;
+        }
+        loop {
+            let turn = self.turn.lock().await;
+            while let Some(NextProbe { due, last_failure }) = self.next_probe() {
+                if let Some(first) = messages.first().filter(|_| can_probe()) {
+                    first.as_ref().note_outage();
+                    tokio::select! {
+                        biased;
+                        () = self.stop.stopped() => {}
+                        () = sleep_until(due) => {}
+                        () = first.as_ref().taken_back(), if first.as_ref().is_outstanding() => {}
+                    }
+                }
+                if self.stop.has_come().await {
+                    return Called::Stopped(last_failure);
+                }
+                if !can_probe() {
+                    return Called::Gone;
+                }
+                match call().await {
+                    Err(failed) if failed.blame == Blame::Outage => {
+                        self.prolong(failed, CallName::of(messages))
+                    }
+                    // That may be the fault of the message, but shows no recovery.
+                    Err(failed) if matches!(failed.kind, Failure::Timeout) => {
+                        return Called::AfterOutage(Err(failed));
+                    }
+                    result => {
+                        self.end("the handler is available again, so the worker goes on");
+                        return Called::AfterOutage(result);
+                    }
+                }
+            }
+            drop(turn);
+
+            if !can_probe() {
+                return Called::Gone;
+            }
+            if let Some(result) = self.unless_unavailable(messages, call().await) {
+                return Called::AfterOutage(result);
+            }
+        }
+    }
+
+    fn next_probe(&self) -> Option<NextProbe> {
+        (self.ongoing.lock().as_ref()).map(|ongoing| ongoing.next.clone())
+    }
+
+    /// Takes the result of a call that is no probe. It may have begun before the outage, so its
+    /// success ends none.
+    fn unless_unavailable<T>(
+        &self,
+        messages: &[impl AsRef<Delivery>],
+        result: Result<T, Failed>,
+    ) -> Option<Result<T, Failed>> {
+        match result {
+            Err(failed) if failed.blame == Blame::Outage => {
+                self.begin(failed, CallName::of(messages));
+                None
+            }
+            result => Some(result),
+        }
+    }
+
+    fn begin(&self, failed: Failed, call: CallName) {
+        let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
+        let new = Ongoing {
+            since: Instant::now(),
+            problem: self.report(&failed),
+            next: NextProbe {
+                due: Instant::now() + backoff.next(),
+                last_failure: failed.clone(),
+            },
+            backoff,
+            named_id: call.message_id.clone(),
+        };
+        let mut ongoing = self.ongoing.lock();
+        if ongoing.is_some() {
+            return;
+        }
+        *ongoing = Some(new);
+        drop(ongoing);
+
+        self.has_begun.notify_one();
+        tracing::warn!(
+            queue = ?self.queue,
+            message_id = call.message_id.as_ref().map(tracing::field::debug),
+            messages = call.messages,
+            error = ?failed.with_causes,
+            "the handler is unavailable, so the worker waits, and repeats one call"
+        );
+    }
+
+    fn prolong(&self, failed: Failed, call: CallName) {
+        let problem = self.report(&failed);
+        let mut is_other_message = false;
+        if let Some(ongoing) = &mut *self.ongoing.lock() {
+            ongoing.problem = problem;
+            ongoing.next = NextProbe {
+                due: Instant::now() + ongoing.backoff.next(),
+                last_failure: failed,
+            };
+            is_other_message = ongoing.named_id != call.message_id;
+            ongoing.named_id.clone_from(&call.message_id);
+        }
+
+        if is_other_message {
+            tracing::info!(
+                queue = ?self.queue,
+                message_id = call.message_id.as_ref().map(tracing::field::debug),
+                messages = call.messages,
+                "the outage goes on, and the worker now repeats another call"
+            );
+        }
+    }
+
+    fn report(&self, failed: &Failed) -> Problem {
+        let error = excerpt(&failed.with_causes);
+        let why = format!("the handler of {:?} is unavailable ({error})", self.queue);
+        self.problems.report(why)
+    }
+
+    fn end(&self, how: &str) {
+        let ended = self.ongoing.lock().take();
+        if let Some(Ongoing { since, .. }) = ended {
+            tracing::info!(queue = ?self.queue, outage = ?since.elapsed(), "{how}");
+        }
+    }
+
+    /// Ends each outage that has no message left for a probe.
+    pub(in crate::client) async fn end_when_idle(&self) -> ! {
+        let due = || self.next_probe().map(|next| next.due);
+        loop {
+            self.has_begun.notified().await;
+            while let before @ Some(_) = due() {
+                sleep(WAIT_FOR_MESSAGE).await;
+                if let Ok(_turn) = self.turn.try_lock()
+                    && due() == before
+                {
+                    self.end("no message waits for the unavailable handler any more");
+                }
+            }
+        }
+    }
+}
+
+impl Drop for Outage {
+    fn drop(&mut self) {
+        self.end("the worker has stopped while its handler was unavailable");
+    }
+}
