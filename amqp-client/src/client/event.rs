@@ -76,8 +76,8 @@ pub enum ClientEvent {
     /// The client is closed. No event follows, except [`MessagesLost`](Self::MessagesLost) for a
     /// subscription or a worker that is still ending.
     Closed,
-    /// Messages will never reach the application, or may not. The [guide](crate::guide::losses) has
-    /// the details of these cases:
+    /// Messages will never reach the application, or may not. The [guide](crate::guide::losses) says
+    /// what prevents that. These are the cases:
     ///
     /// - A subscription with [`no_ack`](crate::Consume::no_ack) has ended with unread deliveries, was
     ///   given up while it started, has skipped a message that is too large, or was interrupted after

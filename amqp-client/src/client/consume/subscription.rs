@@ -52,16 +52,36 @@ use crate::error::{Error, OneLine};
 /// 2. Handle the messages that have already arrived.
 /// 3. Drop the subscription.
 ///
-/// # Messages that put it at risk
+/// # Messages that are too large
 /// To get past a message that is [too large](crate::guide::losses#messages-that-are-too-large),
 /// the subscription replaces its consumer, and keeps the old channel open. It keeps up to 64 such
 /// channels, and at most a quarter of `channel_max`. It cannot do that for a single active
 /// consumer, or for an exclusive one whose queue may be auto-delete.
 ///
-/// While messages [near their delivery
-/// limit](crate::guide::losses#messages-near-their-delivery-limit) are at the head of a quorum
-/// queue, the subscription prefetches less. That limit doubles whenever you hold all its deliveries
-/// and ask for more, so a loop that collects a batch never waits for it in vain.
+/// # Messages that have failed repeatedly
+/// While messages
+/// [near their delivery limit](crate::guide::losses#messages-near-their-delivery-limit) are at the
+/// head of a quorum queue, the subscription prefetches less. That limit doubles whenever you hold
+/// all its deliveries and ask for more, so a loop that collects a batch never waits for it in vain.
+/// Your own prefetch returns with the first message that is not a redelivery.
+///
+/// The client judges each message by its header `x-delivery-count`. The
+/// [counts at which it acts](crate::guide::losses#a-message-that-crashes-the-process) are lower
+/// with a lower limit. The rules are the same for `consume_tx` and for workers:
+///
+/// - A [single active consumer](crate::guide::consuming#how-a-consumer-ends) would lose its turn at
+///   a change of the prefetch, so there the client waits until half of the limit. If your topology
+///   does not say whether the queue has one, the client asks the broker.
+/// - Before RabbitMQ 4.3, a requeue counts as a failed delivery too, so the client waits for a
+///   count of 6. If your topology has a limit from 3 to 19, a consumer therefore *starts* with a
+///   prefetch of 1, which rises when you read a message that has never failed. `run_batches` starts
+///   like that on every quorum queue of your topology. Until you have settled that first message,
+///   the broker can deliver one more than your prefetch limit.
+/// - At the last delivery, the client also requeues or saves the unread messages, unless your
+///   topology gives the queue a dead-letter exchange. A worker with `dead_letter_failures` parks
+///   nothing.
+/// - Once your program has requeued a message in a way that counts, its subscription no longer
+///   takes counts for a sign of crashes.
 ///
 /// # Without a prefetch limit
 /// If a subscription with acks [stalls its

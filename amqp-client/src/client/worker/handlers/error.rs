@@ -49,12 +49,29 @@ impl HandlerError {
     /// call, and repeats one with pauses of up to 5 seconds. It goes on in full when that call has
     /// any other result. At its [time limit](crate::client::Worker::time_limit) the call fails as usual,
     /// and the worker goes on waiting with the next message. In an outage,
-    /// [health](crate::client::NotReady::Handling) is not ready. The
-    /// [guide](crate::guide::retries#outages) has the details.
+    /// [health](crate::client::NotReady::Handling) is not ready. The log has one warning at its
+    /// beginning, and one line at its end.
     ///
     /// **Do not return this for a failure that depends on the message**, because one such message
     /// would hold up the worker for ever. The log has the id of the message that is repeated, or of
     /// the first in its batch. A [`Server`](crate::client::Server) treats it like any other error.
+    ///
+    /// A stop does not wait for the end of an outage. It requeues the waiting messages, and parks
+    /// those of a stream, which the next worker would not get.
+    ///
+    /// # An interruption during an outage
+    /// The broker takes the waiting messages back at a lost connection or at its consumer timeout,
+    /// and a quorum queue can count that against their delivery limit. The worker then holds only
+    /// one message until the outage is over, which keeps a queue with `expires` alive. If your
+    /// topology gives the queue a single active consumer, the worker keeps its whole prefetch, and
+    /// thus the order, up to half of the limit.
+    ///
+    /// Each further interruption can move that one message behind the other returned ones. When two
+    /// have counted against it, the worker
+    /// [saves a copy](crate::guide::losses#messages-that-a-requeue-would-drop) at the end of the
+    /// queue. If your topology has the limit, the worker waits with that until half of the limit.
+    /// **If your user may not make that copy, give the queue a dead-letter exchange.** Otherwise a
+    /// long outage can drop one message after another.
     pub fn unavailable(error: impl Into<BoxError>) -> Self {
         HandlerError {
             error: error.into(),
