@@ -1,8 +1,8 @@
 //! The task that starts, replaces and ends the consumers of a subscription, whether or not the
 //! application polls. That task is their only *owner*.
 
-mod ask_about_queue;
-mod exclusive_warning;
+mod detect_queue_kind;
+mod exclusive_ignored;
 mod replace_consumer;
 
 use std::convert::Infallible;
@@ -15,8 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use self::replace_consumer::Step;
-use super::ack_mode::Acks;
-use super::client_state::ConsumeState;
+use super::client_handles::ConsumeState;
 use super::delivery_limit::DeliveryLimit;
 use super::end_consumer;
 use super::prefetch::replacement_plan::{self, Reason};
@@ -25,6 +24,7 @@ use super::prefetch::{Outage, PrefetchEvent, SHORTEST_TIMEOUT};
 use super::stream::Bookmark;
 use super::subscription_state::lifecycle::{Life, Trigger};
 use super::subscription_state::{Feed, Interruption, Source};
+use super::who_acks::Acks;
 use crate::api::Connection;
 use crate::client::backoff::{Backoff, pause};
 use crate::client::broker_errors::{ErrorClass, is_down_or_silent};

@@ -15,14 +15,14 @@ use amqp_codec::{ReplyCode, ShortStr};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::ack_mode::Acks;
-use super::client_state::ConsumeState;
+use super::client_handles::ConsumeState;
 use super::delivery_limit::{GiveBack, Occasion, Returning};
 use super::prefetch::unacked::Window;
 use super::safe_requeue;
 use super::subscription_state::lifecycle::SubscriptionPhase::{Ended, Released};
 use super::subscription_state::lifecycle::{Cause, Life, Trigger};
 use super::subscription_state::{Feed, Source};
+use super::who_acks::Acks;
 use crate::api::Consumer;
 use crate::client::topology::facts::{Fact, QueueFacts};
 use crate::driver::Unread;

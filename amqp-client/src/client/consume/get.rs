@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use amqp_codec::{MethodId, ShortStr};
 
-use super::ack_mode::Acks;
-use super::client_state::ConsumeState;
+use super::client_handles::ConsumeState;
 use super::delivery::{Delivery, Received};
 use super::delivery_limit::{DeliveryLimit, GiveBack, Occasion};
 use super::stream::IsStream;
 use super::stream::position::Track;
 use super::subscription_state::lifecycle::{Cause, Trigger};
 use super::subscription_state::{Feed, Inlet, Source};
+use super::who_acks::Acks;
 use super::{end_consumer, safe_requeue};
 use crate::api::{Channel, Consume};
 use crate::client::session::pool::{GetCall, GetChannel, Pool};

@@ -10,14 +10,14 @@ use amqp_codec::ShortStr;
 use futures_core::Stream;
 use tokio::time::timeout;
 
-use super::ack_mode::Acks;
-use super::client_state::ConsumeState;
+use super::client_handles::ConsumeState;
 use super::consumer_task;
 use super::delivery::Delivery;
 use super::prefetch::PrefetchEvent;
 use super::reader::{Item, Reader};
 use super::subscription_state::Feed;
 use super::subscription_state::lifecycle::{Cause, SubscriptionPhase, Trigger};
+use super::who_acks::Acks;
 use crate::api::{Canceller, Consume};
 use crate::boxed::SyncBoxed;
 use crate::client::session::connections::Handle;

@@ -13,9 +13,9 @@ use tokio::sync::Notify;
 
 pub(super) use self::delivery_source::{Inlet, Source, Unsaved};
 use self::lifecycle::{Cause, Life, SubscriptionPhase, Trigger, Wake};
-use super::ack_mode::Acks;
 use super::prefetch::PrefetchEvent;
 use super::stream::IsStream;
+use super::who_acks::Acks;
 use crate::api::{Consume, Consumer};
 use crate::client::topology::facts::QueueFacts;
 use crate::error::{Closed, Error};

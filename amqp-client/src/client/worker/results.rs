@@ -13,7 +13,7 @@ use std::task::Poll;
 
 use self::unconfirmed::{Wait, Waiters};
 use super::handlers::error::{Blame, Failed};
-use super::retries::attempts::Completion;
+use super::retries::attempt_loop::Completion;
 use super::retries::retry_or_park::Failures;
 use crate::boxed::Boxed;
 use crate::client::consume::delivery::{Delivery, Verdict};

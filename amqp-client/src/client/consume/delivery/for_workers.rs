@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::future::pending;
 
 use super::{Delivery, Verdict};
-use crate::client::consume::delivery_limit::crash_guard::Treatment;
+use crate::client::consume::delivery_limit::isolate_poison::Treatment;
 use crate::client::consume::delivery_limit::{GiveBack, Occasion};
 use crate::client::consume::prefetch::PrefetchEvent;
 use crate::client::consume::safe_requeue;

@@ -7,18 +7,18 @@ use amqp_codec::ShortStr;
 use tokio::time::Instant;
 use tracing::Span;
 
+use super::fail_span::{fail_process_span, fail_span};
 use super::settle_state::{Fate, Progress, Settled, Verdict};
-use super::spans::{fail_process_span, fail_span};
 use crate::api;
-use crate::client::consume::ack_mode::Acks;
-use crate::client::consume::client_state::ConsumeState;
+use crate::client::consume::client_handles::ConsumeState;
 use crate::client::consume::delivery_limit::DeliveryLimit;
-use crate::client::consume::delivery_limit::crash_guard::Treatment;
-use crate::client::consume::delivery_limit::saved_copy;
+use crate::client::consume::delivery_limit::isolate_poison::Treatment;
+use crate::client::consume::delivery_limit::republished_copy;
 use crate::client::consume::safe_requeue;
 use crate::client::consume::stream::IsStream;
 use crate::client::consume::subscription_state::Source;
 use crate::client::consume::subscription_state::lifecycle::Wake;
+use crate::client::consume::who_acks::Acks;
 use crate::client::metrics::snapshot::Failure;
 use crate::client::topology::facts::Fact;
 use crate::driver::trace::settle_span;
@@ -49,7 +49,7 @@ impl Received {
         is_stream: IsStream,
     ) -> Self {
         let is_routed_by_name = message.exchange().is_empty();
-        saved_copy::restore_route(message.message_mut(), source.queue());
+        republished_copy::restore_route(message.message_mut(), source.queue());
         Received {
             message,
             offset: None,

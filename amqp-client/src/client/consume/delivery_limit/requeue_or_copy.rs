@@ -1,6 +1,6 @@
 //! Decides how a message goes back to its queue when the client gives it back of its own accord.
 
-use super::{Counts, DeliveryLimit, acquired_count};
+use super::thresholds::{Counts, DeliveryLimit, acquired_count};
 use crate::client::topology::facts::Fact;
 use crate::proto;
 

@@ -5,8 +5,8 @@
 
 use slab::Slab;
 
-use super::{Prefetch, PrefetchEvent};
-use crate::client::consume::delivery_limit::crash_guard::{Growth, Guard};
+use super::choose_limit::{Prefetch, PrefetchEvent};
+use crate::client::consume::delivery_limit::isolate_poison::{Growth, Guard};
 
 /// Names a consumer of the subscription, from [`Window::add`] until [`Window::remove`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,9 +6,9 @@ use amqp_codec::ShortStr;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use crate::client::consume::client_state::ConsumeState;
+use crate::client::consume::client_handles::ConsumeState;
 use crate::client::consume::delivery_limit::DeliveryLimit;
-use crate::client::consume::delivery_limit::saved_copy::{self, SavedCopy};
+use crate::client::consume::delivery_limit::republished_copy::{self, SavedCopy};
 use crate::client::session::connections::Route;
 use crate::client::session::pool::Pool;
 use crate::client::topology::facts::Fact;
@@ -38,7 +38,7 @@ impl TemporaryExchange {
         shared: &ConsumeState,
         queue: &ShortStr<'static>,
     ) -> Result<Self, Error> {
-        let name = saved_copy::temporary_exchange_name(queue).map_err(Error::other)?;
+        let name = republished_copy::temporary_exchange_name(queue).map_err(Error::other)?;
         let (in_use, unused) = oneshot::channel();
         let delete = delete_later(shared, name.clone(), unused);
         let exchange = TemporaryExchange {

@@ -10,14 +10,14 @@ use std::time::{Duration, SystemTime};
 use amqp_codec::ReplyCode;
 use tokio::time::{Instant, sleep};
 
+use super::is_stream::IsStream;
 use super::position::{Mark, Start, Track};
 use super::probe::{self, ask_type, is_no_stream};
-use super::queue_type::IsStream;
-use super::start_consumer::{open, open_beside};
 use crate::api::{Consume, Consumer};
 use crate::client::broker_errors::ErrorClass;
-use crate::client::consume::client_state::ConsumeState;
+use crate::client::consume::client_handles::ConsumeState;
 use crate::client::consume::prefetch::PrefetchEvent;
+use crate::client::consume::start_consumer::{open, open_beside};
 use crate::client::consume::subscription_state::lifecycle::Trigger;
 use crate::client::consume::subscription_state::{Feed, Inlet, Source};
 use crate::client::event::ClientEvent;

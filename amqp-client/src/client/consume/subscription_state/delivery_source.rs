@@ -10,7 +10,7 @@ use super::Feed;
 use super::lifecycle::{Life, Wake};
 use crate::api::{self, Channel, Consume, Consumer};
 use crate::client::consume::delivery_limit::DeliveryLimit;
-use crate::client::consume::delivery_limit::saved_copy::SavedCopy;
+use crate::client::consume::delivery_limit::republished_copy::SavedCopy;
 use crate::client::consume::prefetch::Outage;
 use crate::client::consume::prefetch::replacement_plan::Situation;
 use crate::client::consume::prefetch::unacked::{ConsumerKey, Window};

@@ -21,11 +21,11 @@
 //! `ChangeDue` leads from `Active` to `Replacing`. If the change is called off, `Checked` leads back.
 
 use self::SubscriptionPhase::*;
-use crate::client::consume::ack_mode::Acks;
-use crate::client::consume::delivery_limit::crash_guard::Guard;
+use crate::client::consume::delivery_limit::isolate_poison::Guard;
 use crate::client::consume::prefetch::replacement_plan::Reason;
 use crate::client::consume::prefetch::unacked::{ConsumerKey, Window};
 use crate::client::consume::stream::IsStream;
+use crate::client::consume::who_acks::Acks;
 use crate::client::topology::facts::Answers;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -7,7 +7,7 @@ use amqp_codec::ShortStr;
 
 use super::Feed;
 use crate::api::Consume;
-use crate::client::consume::ack_mode::Acks;
+use crate::client::consume::who_acks::Acks;
 use crate::mutex::Mutex;
 
 /// The number of queues for which [`Feeds::note_near_limit`] is remembered.

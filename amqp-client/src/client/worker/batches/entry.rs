@@ -7,9 +7,9 @@ use tokio::time::Instant;
 use tracing::Span;
 
 use crate::client::consume::delivery::Delivery;
-use crate::client::worker::handlers::concurrency::Permit;
 use crate::client::worker::handlers::error::Failed;
-use crate::client::worker::retries::attempts::succeed;
+use crate::client::worker::handlers::in_progress::Permit;
+use crate::client::worker::retries::attempt_loop::succeed;
 use crate::client::worker::retries::retry_or_park::Failures;
 
 /// Dropping an entry ends the work on its message, and settles nothing.

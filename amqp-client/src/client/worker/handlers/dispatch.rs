@@ -9,15 +9,15 @@ use tokio::time::{Instant, sleep};
 use tracing::Instrument;
 
 use super::calls::Calls;
-use super::concurrency::InProgress;
-use super::in_memory_retries::RetryScheduler;
+use super::in_progress::InProgress;
 use super::stop::{Running, StopSignal};
 use super::task_pool::{SWEEP_INTERVAL, Start, Tasks};
+use super::waiting_retries::RetryScheduler;
 use crate::api::Consume;
-use crate::client::consume::ack_mode::Acks;
 use crate::client::consume::reader::Reader;
 use crate::client::consume::subscription::Subscription;
-use crate::client::worker::client_state::WorkerState;
+use crate::client::consume::who_acks::Acks;
+use crate::client::worker::client_handles::WorkerState;
 use crate::error::Error;
 
 /// The options that a worker and a server have in common.
@@ -72,7 +72,7 @@ pub(in crate::client) struct Dispatch {
     pub(in crate::client) acks: Acks,
     /// The most deliveries in progress, apart from the retries that wait in memory.
     pub(in crate::client) limit: u16,
-    pub(in crate::client) retries: RetryScheduler,
+    pub(in crate::client) scheduler: RetryScheduler,
     pub(in crate::client) signal: Arc<StopSignal>,
     pub(in crate::client) calls: Arc<Calls>,
 }
@@ -134,18 +134,18 @@ async fn dispatch(
 ) -> Tasks {
     let Dispatch {
         limit,
-        mut retries,
+        mut scheduler,
         signal: stop,
         ..
     } = options;
     let mut tasks = Tasks::default();
     let mut sweep = pin!(sleep(SWEEP_INTERVAL));
     loop {
-        let has_room = retries.has_room(in_progress.count(), limit.into());
+        let has_room = scheduler.has_room(in_progress.count(), limit.into());
         tokio::select! {
             biased;
             () = end.closed() => return tasks,
-            () = retries.changed() => {}
+            () = scheduler.changed() => {}
             // While there is room, the end of a delivery need not wake this task, which may be on another thread.
             () = in_progress.one_is_over(), if !has_room => {}
             // The prefetch alone is no limit, because old deliveries may still be in progress when

@@ -6,7 +6,7 @@ use amqp_codec::basic::Properties;
 use amqp_codec::{EncodeError, ShortStr, Table};
 
 use super::original_route;
-use crate::client::consume::copy::{self, Target};
+use crate::client::consume::build_copy::{self, Target};
 use crate::client::publish::failure::FailureReason;
 use crate::error::UsageError;
 use crate::message::Message;
@@ -16,7 +16,7 @@ use crate::proto;
 const HEADERS_DROPPED: &str = "x-headers-dropped";
 
 pub(in crate::client) fn of(delivery: &proto::Delivery) -> Message {
-    copy::of(delivery, Target::OtherQueue)
+    build_copy::of(delivery, Target::OtherQueue)
         // A quorum queue or stream keeps even a transient message on disk. A classic queue would not.
         .persistent()
         // RabbitMQ before 4.0 could see a cycle when the copy leaves its retry queue, and drop it.

@@ -1,7 +1,7 @@
 //! The headers that a worker or a replay adds to a message.
 
 use super::{original_route, retry_queues};
-use crate::client::consume::copy::DEATH_NOTES;
+use crate::client::consume::build_copy::DEATH_NOTES;
 use crate::proto::{self, Death};
 
 /// The header that counts the retries of a message.

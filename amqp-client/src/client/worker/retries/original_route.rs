@@ -5,7 +5,7 @@ use amqp_codec::{Array, LongStr, ShortStr, Value};
 
 use super::{retry_exchanges, retry_queues};
 use crate::client::consume::delivery::Delivery;
-use crate::client::consume::delivery_limit::saved_copy::{first_exchange, name};
+use crate::client::consume::delivery_limit::republished_copy::{first_exchange, name};
 use crate::message::Message;
 use crate::proto::{self, Death};
 

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use super::failed_copy::{self, Trimmed};
 use super::headers::{ERROR, FAILED_AT, RETRIES};
 use super::logs_and_metrics::{Outcome, Reports};
-use super::parked_queue_down::{self, FallbackQueue};
+use super::parking_fallback::{self, FallbackQueue};
 use super::retry_queues::{FailureQueues, Place, RetryQueues, Schedule};
 use super::{original_route, retry_queues};
 use crate::boxed::Boxed;
@@ -18,11 +18,11 @@ use crate::client::consume::delivery::Delivery;
 use crate::client::metrics::snapshot::Failure;
 use crate::client::publish::failure::{FailureReason, PublishFailure};
 use crate::client::publish::publisher::Publisher;
-use crate::client::worker::client_state::WorkerState;
+use crate::client::worker::client_handles::WorkerState;
 use crate::client::worker::handlers::error::{Blame, Failed, excerpt};
-use crate::client::worker::handlers::in_memory_retries::InMemoryRetries;
 use crate::client::worker::handlers::outage::Outage;
 use crate::client::worker::handlers::stop::StopSignal;
+use crate::client::worker::handlers::waiting_retries::InMemoryRetries;
 use crate::client::worker::health_problems::Problem;
 use crate::error::{Chain, OneLine, UsageError};
 use crate::message::Message;
@@ -150,7 +150,7 @@ impl Failures {
         failures: i64,
     ) -> Boxed<'a, bool> {
         Box::pin(async move {
-            let is_back: bool = parked_queue_down::was_taken_by(delivery, &self.queue);
+            let is_back: bool = parking_fallback::was_taken_by(delivery, &self.queue);
             let Some(queues) = self.queues.as_ref().filter(|_| is_back) else {
                 return false;
             };

@@ -1,7 +1,7 @@
 use super::GiveBack::*;
 use super::Occasion::*;
 use super::*;
-use crate::client::consume::delivery_limit::test_queues::*;
+use crate::client::consume::delivery_limit::test_fixtures::*;
 
 #[test]
 fn each_occasion_has_its_way() {

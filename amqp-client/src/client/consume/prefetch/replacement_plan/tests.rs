@@ -1,6 +1,6 @@
 use super::Reason::*;
 use super::*;
-use crate::client::consume::delivery_limit::test_queues::*;
+use crate::client::consume::delivery_limit::test_fixtures::*;
 
 fn plan_for(reason: Reason, limit: DeliveryLimit, consume: &Consume, count: u64) -> Option<Plan> {
     let old = Situation {

@@ -1,4 +1,4 @@
-//! Starts a consumer.
+//! Starts a consumer, on a new channel or beside another consumer.
 
 use std::sync::Arc;
 
@@ -6,12 +6,12 @@ use amqp_codec::MethodId;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::client_handles::ConsumeState;
+use super::subscription_state::Inlet;
+use super::tx::committer::Committer;
+use super::who_acks::Acks;
 use crate::api::{Channel, Connection, Consume};
 use crate::client::broker_errors::ErrorClass;
-use crate::client::consume::ack_mode::Acks;
-use crate::client::consume::client_state::ConsumeState;
-use crate::client::consume::subscription_state::Inlet;
-use crate::client::consume::tx::committer::Committer;
 use crate::client::session::pool::Pool;
 use crate::client::topology::facts::Fact;
 use crate::client::topology::key::Key;
@@ -21,7 +21,7 @@ use crate::error::{Error, ErrorKind};
 use crate::proto::{ChannelId, KnownType};
 
 /// Starts a consumer on a channel of its own.
-pub(in crate::client::consume) async fn open(
+pub(super) async fn open(
     shared: &ConsumeState,
     pool: &Arc<Pool>,
     consume: &Consume,

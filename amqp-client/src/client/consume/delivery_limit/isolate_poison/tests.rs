@@ -1,7 +1,7 @@
 use super::Decision::*;
 use super::Treatment::*;
 use super::*;
-use crate::client::consume::delivery_limit::test_queues::*;
+use crate::client::consume::delivery_limit::test_fixtures::*;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Consumer {

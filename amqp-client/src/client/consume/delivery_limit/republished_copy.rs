@@ -10,7 +10,7 @@
 
 use amqp_codec::{LongStr, ShortStr, Table, TooLong, table};
 
-use crate::client::consume::copy::{self, Target};
+use crate::client::consume::build_copy::{self, Target};
 use crate::message::{Message, Publication};
 use crate::proto;
 
@@ -39,7 +39,7 @@ impl SavedCopy {
         };
         let (exchange, routing_key) = first_route(original, queue).unwrap_or_else(shown);
         SavedCopy {
-            message: copy::of(original, Target::SameQueue).mandatory(),
+            message: build_copy::of(original, Target::SameQueue).mandatory(),
             queue: queue.clone(),
             exchange,
             routing_key,

@@ -4,9 +4,10 @@ use tokio::time::timeout;
 
 use super::Owner;
 use crate::api::Consume;
-use crate::client::consume::ack_mode::Acks;
-use crate::client::consume::stream::{self, position::Track};
+use crate::client::consume::start_consumer;
+use crate::client::consume::stream::position::Track;
 use crate::client::consume::subscription_state::Source;
+use crate::client::consume::who_acks::Acks;
 use crate::client::topology::facts::Fact;
 use crate::declare::QueueDeclare;
 use crate::error::Error;
@@ -62,7 +63,7 @@ impl Owner {
         // A higher priority than that of the running consumer would take its turn.
         let mut consume = Consume::new(self.feed.queue()).prefetch(1);
         consume.method.arguments = self.feed.consume.method.arguments.clone();
-        let inlet = stream::open(&self.shared, pool, &consume, Acks::Plain).await?;
+        let inlet = start_consumer::open(&self.shared, pool, &consume, Acks::Plain).await?;
         let probe = self
             .probe
             .insert(Source::new(&self.feed, inlet, Track::default()));

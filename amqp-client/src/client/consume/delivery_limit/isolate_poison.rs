@@ -30,8 +30,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Counts, DeliveryLimit};
-use crate::client::consume::ack_mode::Acks;
+use super::thresholds::{Counts, DeliveryLimit};
+use crate::client::consume::who_acks::Acks;
 use crate::client::topology::facts::Fact;
 use crate::proto::DeliveryTag;
 

@@ -8,8 +8,8 @@ use tracing::Instrument;
 
 use super::entry::{Entry, FailedMessage, Owner, Settler};
 use crate::client::consume::delivery::Delivery;
-use crate::client::worker::handlers::concurrency::Permit;
-use crate::client::worker::retries::attempts::{process, take_over};
+use crate::client::worker::handlers::in_progress::Permit;
+use crate::client::worker::retries::attempt_loop::{process, take_over};
 use crate::client::worker::retries::retry_or_park::Failures;
 
 /// A send on this channel or on that of the [`Settler`] fails only if the worker was dropped. A
@@ -68,7 +68,8 @@ async fn spawn_tasks(
 }
 
 async fn run_task(mut message: FailedMessage, entries: Entries, failures: Arc<Failures>) {
-    let (delivery, span) = (&message.delivery, &message.span);
+    let delivery = &message.delivery;
+    let span = &message.span;
     let attempt = || {
         let (task, result) = oneshot::channel();
         let entry = Entry::new(delivery.clone(), span.clone(), Owner::Task(task));

@@ -6,15 +6,15 @@ use tokio::sync::mpsc;
 
 use super::entry::Entry;
 
-pub(super) struct Pending {
+pub(super) struct Backlog {
     /// The entries that [`all`](Self::all) has taken out of `later`.
     first: VecDeque<Entry>,
     later: mpsc::UnboundedReceiver<Entry>,
 }
 
-impl Pending {
+impl Backlog {
     pub(super) fn new(entries: mpsc::UnboundedReceiver<Entry>) -> Self {
-        Pending {
+        Backlog {
             first: VecDeque::new(),
             later: entries,
         }
