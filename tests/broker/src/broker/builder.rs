@@ -141,7 +141,8 @@ impl Builder {
     /// ```
     ///
     /// # Errors
-    /// The content or its patterns are too large, or it is not a well-formed definitions file.
+    /// The content or its patterns are too large, the patterns take too long to compile, or it is
+    /// not a well-formed definitions file.
     pub fn definitions(self, json: impl AsRef<[u8]>) -> Result<Self, DefinitionsError> {
         self.read(json.as_ref(), None)
     }
@@ -203,7 +204,7 @@ impl Builder {
     /// # Errors
     /// The address is in use, or does not belong to this machine. Or the broker cannot honour all
     /// [`definitions`](Self::definitions): then the kind is `InvalidInput`, and the inner error is
-    /// [`DefinitionsError::NotHonoured`] or [`DefinitionsError::MatchingTooSlow`].
+    /// [`DefinitionsError::NotHonoured`] or [`DefinitionsError::PatternTooSlow`].
     ///
     /// # Panics
     /// Outside of a tokio runtime.
@@ -225,7 +226,7 @@ impl Builder {
     /// # Errors
     /// The address is in use, or does not belong to this machine. Or matching the policies takes too
     /// long: then the kind is `InvalidInput`, and the inner error is
-    /// [`DefinitionsError::MatchingTooSlow`].
+    /// [`DefinitionsError::PatternTooSlow`].
     ///
     /// # Panics
     /// Outside of a tokio runtime.

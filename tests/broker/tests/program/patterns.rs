@@ -167,11 +167,11 @@ async fn the_program_warns_of_a_policy_that_it_skips() {
 fn patterns_that_are_too_large_are_refused() {
     // Each compiles to more than 2 KiB, and so counts for 64.
     let large = |number| format!("(ab){{300}}{number}");
-    for (patterns, as_policies, as_permissions) in [
-        (vec!["(ab){7000}".to_owned()], true, true),
-        (vec![format!("[{}]", "a".repeat(200_000))], true, true),
-        (Vec::from_iter((0..4096).map(large)), true, false),
-        (vec![large(0); 4096], false, false),
+    for (patterns, as_policies, as_permissions, as_exported_permissions) in [
+        (vec!["(ab){7000}".to_owned()], true, true, false),
+        (vec![format!("[{}]", "a".repeat(200_000))], true, true, true),
+        (Vec::from_iter((0..4096).map(large)), true, false, false),
+        (vec![large(0); 4096], false, false, false),
     ] {
         let policies = patterns.iter().map(|pattern| policy("p", pattern, 0));
         let policies = json!({"policies": Vec::from_iter(policies)}).to_string();
@@ -188,8 +188,52 @@ fn patterns_that_are_too_large_are_refused() {
         assert_eq!(Broker::builder().definitions(&policies).err(), expected);
         let expected = refusal(as_permissions, r#"permissions of "guest" in "/""#);
         assert_eq!(Broker::builder().definitions(&permissions).err(), expected);
-        assert_eq!(Export::read(&permissions).err(), None);
+        let expected = expected.filter(|_| as_exported_permissions);
+        assert_eq!(Export::read(&permissions).err(), expected);
     }
+}
+
+/// The error of an export, which must also be that of a broker.
+async fn refusal(file: &Value) -> Option<DefinitionsError> {
+    let builder = Broker::builder().definitions(file.to_string()).unwrap();
+    let error = builder.start_partial().await.err();
+    let error = error.map(|error| error.downcast().unwrap());
+    assert_eq!(Export::read(file.to_string()).err(), error);
+    error
+}
+
+#[tokio::test]
+async fn a_pattern_with_many_long_steps_is_refused() {
+    let slow = |boundaries| format!(r"(?:a|\w){{13}}{}\d", r"\B".repeat(boundaries));
+    let name = "a".repeat(20);
+    let binding = json!({"source": name, "destination": "q", "destination_type": "queue"});
+    for (pattern, mut file) in [
+        (slow(490), json!({"queues": [{"name": name}]})),
+        (slow(19_500), json!({"queues": [{"name": name}]})),
+        (slow(490), json!({"queues": [{"name": "aaaaaaa\naaaaaaa"}]})),
+        (
+            slow(490),
+            json!({"exchanges": [{"name": name, "type": "direct"}]}),
+        ),
+        (slow(490), json!({"bindings": [binding]})),
+        // `amq.rabbitmq.trace` is long enough.
+        (slow(490).replace(r"a|\w", ".|."), json!({})),
+    ] {
+        file["policies"] = json!([policy("quick", "^a", 2), policy("slow", &pattern, 1)]);
+        let expected = DefinitionsError::PatternTooSlow(r#"policy "slow" in "/""#.to_owned());
+        assert_eq!(refusal(&file).await, Some(expected), "{file:.100}");
+    }
+}
+
+/// Each policy counts 500 times for each of 10,007 names, so the 60th exceeds 300 million.
+#[tokio::test]
+async fn too_many_pairs_of_a_policy_and_a_name_are_refused() {
+    let unsupported = format!("){}", "a".repeat(499 * 256));
+    let policies = (1..=60).map(|number| policy(&number.to_string(), &unsupported, 0));
+    let queues = vec![json!({"name": "q"}); 10_000];
+    let file = json!({"policies": Vec::from_iter(policies), "queues": queues});
+    let expected = DefinitionsError::PatternTooSlow(r#"policy "60" in "/""#.to_owned());
+    assert_eq!(refusal(&file).await, Some(expected));
 }
 
 #[tokio::test]

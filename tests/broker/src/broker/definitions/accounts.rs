@@ -8,7 +8,7 @@ use super::super::access::Permissions;
 use super::super::hashes::{Hashing, Password};
 use super::super::pattern::PatternError;
 use super::file::Reader;
-use super::import_rules::check_pattern;
+use super::import_rules::check_patterns;
 use super::{ExportedPermission, Step, warn};
 use crate::json::{FromJson as _, Object, printable};
 
@@ -73,16 +73,22 @@ impl Reader<'_> {
         };
         let patterns = [pattern("configure")?, pattern("write")?, pattern("read")?];
         if self.definitions.skips_permissions {
-            self.export_permission(user, host, None, patterns.to_vec());
-            return Ok(());
-        }
-        if self.too_large.is_some() {
+            self.export_permission(&label, user, host, None, patterns.to_vec());
             return Ok(());
         }
 
         let [configure, write, read] = &patterns;
-        match Permissions::new(configure, write, read) {
-            Err(PatternError::TooLarge) => self.too_large = Some(label.clone()),
+        let compiled = self.compile(&label, &patterns, |_| {
+            (
+                Permissions::new(configure, write, read),
+                check_patterns(&patterns),
+            )
+        });
+        let Some((permissions, checked)) = compiled else {
+            return Ok(());
+        };
+        match permissions {
+            Err(PatternError::TooLarge) => self.refuse_too_large(&label),
             _ if !self.users.has(user) => {
                 self.definitions.leave_out(&label, "there is no such user")
             }
@@ -99,7 +105,7 @@ impl Reader<'_> {
                 self.users.permit(user, host, permissions);
                 let refused = &mut self.definitions.refused_permissions;
                 let key = (user.to_owned(), host.to_owned());
-                match patterns.iter().try_for_each(|text| check_pattern(text)) {
+                match checked {
                     Ok(()) => refused.remove(&key),
                     Err(reason) => refused.insert(key, reason),
                 };
@@ -111,11 +117,15 @@ impl Reader<'_> {
 
     fn export_permission(
         &mut self,
+        label: &str,
         user: &str,
         host: &str,
         exchange: Option<String>,
         patterns: Vec<String>,
     ) {
+        // An export also lists what RabbitMQ refuses, so only the limits matter here.
+        self.compile(label, &patterns, |_| drop(check_patterns(&patterns)));
+
         let permission = ExportedPermission {
             virtual_host: host.to_owned(),
             user: user.to_owned(),
@@ -128,14 +138,14 @@ impl Reader<'_> {
     pub(super) fn topic_permission(&mut self, mut item: Object) -> Result<(), String> {
         let (user, exchange): (String, String) = (item.need("user")?, item.need("exchange")?);
         let host = self.host_of(&mut item)?;
+        let label = format!("topic permissions of {user:?} for {exchange:?} in {host:?}");
         if self.definitions.skips_permissions {
             let patterns = [item.get("write")?, item.get("read")?];
             let patterns = patterns.into_iter().flatten().collect();
-            self.export_permission(&user, &host, Some(exchange), patterns);
+            self.export_permission(&label, &user, &host, Some(exchange), patterns);
             return Ok(());
         }
 
-        let label = format!("topic permissions of {user:?} for {exchange:?} in {host:?}");
         if !(allows_all(&mut item, "write") && allows_all(&mut item, "read")) {
             self.definitions.leave_out(&label, "they are not supported");
         } else if !self.users.has(&user) {

@@ -9,7 +9,7 @@ use super::super::host::Policies;
 use super::super::pattern::{Matcher, Pattern, Verdict};
 use super::exported_permission::ExportedPermission;
 use super::exported_policy::ExportedPolicy;
-use super::{Definitions, DefinitionsError, Item, MatchingDeadline, Step, read};
+use super::{Definitions, DefinitionsError, Item, Step, read};
 
 /// The topology, policies and permissions of a definitions file. It has no password or hash.
 #[derive(Debug, Clone)]
@@ -32,7 +32,7 @@ pub struct Export {
     /// The default queue type of each virtual host whose `metadata` has one. RabbitMQ's import
     /// ignores a `default_queue_type` beside the `metadata`, which 4.0 exports for every virtual host.
     pub default_queue_types: BTreeMap<String, String>,
-    /// The permissions, and then the topic permissions. Their patterns are not checked.
+    /// The permissions, and then the topic permissions. Their patterns may be malformed.
     pub permissions: Vec<ExportedPermission>,
     /// The patterns of `policies`, by virtual host.
     patterns: HashMap<String, Vec<IndexedPattern>>,
@@ -106,8 +106,8 @@ impl Export {
     /// Reads the files that [`Builder::definitions`](crate::Builder::definitions) reads.
     ///
     /// # Errors
-    /// The content or the patterns of its policies are too large, matching them against its queues
-    /// and exchanges takes too long, or it is not a well-formed definitions file.
+    /// The content or its patterns are too large, its patterns take too long, or it is not a
+    /// well-formed definitions file.
     pub fn read(json: impl AsRef<[u8]>) -> Result<Self, DefinitionsError> {
         let mut file = Definitions {
             skips_permissions: true,
@@ -120,42 +120,24 @@ impl Export {
             &mut Users::default(),
             &mut Vec::new(),
         )?;
+        file.check_matching()?;
 
         let mut reader = ExportReader::new(file.ignored_policies, file.imported_default_types);
         reader.export.permissions = file.exported_permissions;
         reader.add_policies(file.policies);
         // Queues depend on policies and default types. All else keeps the order of the file.
         file.items.sort_by_key(|item| item.step.rank() > 0);
-        reader
-            .export
-            .limit_matching(&file.items, MatchingDeadline::start())?;
         for item in file.items {
             reader.add(item);
         }
         Ok(reader.export)
     }
 
-    /// A caller may ask [`policies_matching`](Self::policies_matching) about each queue and
-    /// exchange, so the limit covers every pattern for every name.
-    fn limit_matching(
-        &self,
-        items: &[Item],
-        deadline: MatchingDeadline,
-    ) -> Result<(), DefinitionsError> {
-        for Item { host, step, .. } in items {
-            let name = match step {
-                Step::Queue { declare, .. } => &declare.queue,
-                Step::Exchange(declare) => &declare.exchange,
-                _ => continue,
-            };
-            let matcher = Matcher::new(name.as_bytes());
-            let patterns = self.patterns.get(host).map_or(&[][..], Vec::as_slice);
-            for pattern in patterns.iter().filter_map(|entry| entry.pattern.as_ref()) {
-                matcher.test(pattern);
-            }
-            deadline.check()?;
-        }
-        Ok(())
+    /// The policies of a virtual host, in the order of [`policies`](Self::policies). Do not change
+    /// or reorder that list before a call.
+    pub fn policies_in(&self, virtual_host: &str) -> impl Iterator<Item = &ExportedPolicy> {
+        let patterns = self.patterns.get(virtual_host).into_iter().flatten();
+        patterns.filter_map(|pattern| self.policies.get(pattern.index))
     }
 
     /// The policies of a virtual host whose pattern matches the name of a queue or exchange. It does
@@ -176,7 +158,7 @@ impl Export {
             match pattern.as_ref().map(|pattern| matcher.test(pattern)) {
                 Some(Verdict::NoMatch) => {}
                 Some(Verdict::Match) => matches.matching.extend(self.policies.get(*index)),
-                Some(Verdict::Undecided) | None => {
+                Some(Verdict::Undecided | Verdict::TooSlow) | None => {
                     matches.undecided.extend(self.policies.get(*index))
                 }
             }
@@ -318,31 +300,5 @@ impl ExportReader {
                 }
                 Table::EMPTY
             })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Instant;
-
-    use super::*;
-
-    #[test]
-    fn matching_ends_at_its_deadline() {
-        let export = Export::read(
-            br#"{"policies": [{"name": "p", "pattern": "", "definition": {"max-length": 1}}]}"#,
-        )
-        .unwrap();
-        let exchange = Item {
-            refusal: None,
-            host: "/".to_owned(),
-            label: String::new(),
-            step: Step::Exchange(exchange::Declare::default()),
-        };
-        let items = [exchange];
-        let in_time = export.limit_matching(&items, MatchingDeadline::start());
-        assert_eq!(in_time, Ok(()));
-        let late = export.limit_matching(&items, MatchingDeadline(Instant::now()));
-        assert_eq!(late, Err(DefinitionsError::MatchingTooSlow));
     }
 }

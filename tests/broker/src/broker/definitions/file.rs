@@ -7,6 +7,7 @@ use amqp_codec::{Array, ShortStr, Table, Value};
 use super::super::access::Users;
 use super::super::builder::Builder;
 use super::super::hashes::Hashing;
+use super::super::pattern::{Compiler, OutOfTime, Work, check_size};
 use super::{Definitions, DefinitionsError, Item, Step};
 use crate::json::{FromJson as _, Object, printable};
 
@@ -49,8 +50,8 @@ pub(super) struct Reader<'b> {
     chosen: Option<&'b str>,
     /// The virtual hosts that the file has named so far. If it is one, items without `vhost` belong to it.
     named: BTreeSet<String>,
-    /// The first item whose pattern is too large. Reading ends after it.
-    pub(super) too_large: Option<String>,
+    /// The first pattern that is too large or too slow. Reading ends after its item.
+    failure: Option<DefinitionsError>,
 }
 
 pub(in super::super) fn read(
@@ -71,7 +72,7 @@ pub(in super::super) fn read(
         hashing: default_hashing(version.unwrap_or_default()),
         chosen,
         named: BTreeSet::new(),
-        too_large: None,
+        failure: None,
     };
     let mut lists = Vec::new();
     for (key, read) in LISTS {
@@ -131,8 +132,8 @@ impl Reader<'_> {
                     .ok_or_else(|| format!("`{key}[{index}]` must be an object"))
                     .and_then(|item| read(self, Object::new(format!("{key}[{index}]."), &item)))
                     .map_err(DefinitionsError::Malformed)?;
-                if let Some(label) = &self.too_large {
-                    return Err(DefinitionsError::PatternTooLarge(printable(label)));
+                if let Some(failure) = self.failure.take() {
+                    return Err(failure);
                 }
             }
         }
@@ -217,6 +218,39 @@ impl Reader<'_> {
                 .leave_out(label, "limits are not supported");
         }
         Ok(())
+    }
+
+    /// Runs `compile`, which compiles these patterns, within the limits on their size and time.
+    /// Returns `None` once the file has exceeded a limit.
+    pub(super) fn compile<T>(
+        &mut self,
+        label: &str,
+        patterns: &[String],
+        compile: impl FnOnce(&mut Compiler) -> T,
+    ) -> Option<T> {
+        if patterns.iter().any(|text| check_size(text).is_err()) {
+            self.refuse_too_large(label);
+        }
+        if self.failure.is_some() {
+            return None;
+        }
+
+        let work = Work::Compile {
+            bytes: patterns.iter().map(String::len).sum(),
+        };
+        let compiler = &mut self.definitions.patterns;
+        match self.definitions.budget.spend(work, || compile(compiler)) {
+            Ok(compiled) => Some(compiled),
+            Err(OutOfTime) => {
+                self.failure = Some(DefinitionsError::PatternTooSlow(printable(label)));
+                None
+            }
+        }
+    }
+
+    pub(super) fn refuse_too_large(&mut self, label: &str) {
+        let failure = DefinitionsError::PatternTooLarge(printable(label));
+        self.failure.get_or_insert(failure);
     }
 
     /// `checked` is the verdict of `import_rules`.

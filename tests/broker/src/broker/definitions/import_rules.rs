@@ -23,11 +23,20 @@ const OPERATOR_KEYS: [&str; 14] = [
 
 const LEADER_LOCATORS: [&str; 4] = ["client-local", "balanced", "random", "least-leaders"];
 
-pub(super) fn check_pattern(pattern: &str) -> Result<(), String> {
-    if pattern.len() > PATTERN_BYTES_MAX {
-        return Err(format!("a pattern exceeds {PATTERN_BYTES_MAX} bytes"));
-    }
+/// Compiles every pattern, however long. The user of an export may do that too, so its time must
+/// count against the limit of the definitions.
+pub(super) fn check_patterns(patterns: &[String]) -> Result<(), String> {
+    patterns
+        .iter()
+        .map(|pattern| check_pattern(pattern))
+        .fold(Ok(()), Result::and)
+}
+
+fn check_pattern(pattern: &str) -> Result<(), String> {
     match pcre2::bytes::Regex::new(pattern) {
+        _ if pattern.len() > PATTERN_BYTES_MAX => {
+            Err(format!("a pattern exceeds {PATTERN_BYTES_MAX} bytes"))
+        }
         Ok(_) => Ok(()),
         Err(error) => Err(format!("only an older Erlang accepts the pattern: {error}")),
     }

@@ -6,17 +6,17 @@ mod exported_permission;
 mod exported_policy;
 mod file;
 mod import_rules;
+mod matching;
 mod topology;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::time::{Duration, Instant};
 
 use amqp_codec::{ShortStr, Table, exchange, queue, short};
 
 use super::access::{Access, Users};
 use super::host::{Client, ConnectionId, Policy};
-use super::pattern::{Compiler, Pattern};
+use super::pattern::{Budget, Compiler, Pattern};
 use super::refusal::Refusal;
 use super::server::Shared;
 use crate::json::printable;
@@ -57,12 +57,14 @@ pub enum DefinitionsError {
          and those of all policies may take 256 MiB"
     )]
     PatternTooLarge(String),
-    /// Matching the policies against all queues and exchanges takes more than five minutes.
+    /// The regular expression of a policy or a permission takes too long to compile, or that of a
+    /// policy to match the names of the definitions, alone or together with the others. The text
+    /// names the policy or the permissions. The crate's documentation lists the limits.
     #[error(
-        "matching the policies takes too long: simplify their patterns, \
-         or begin them with `^` and a literal text"
+        "{0}: the pattern takes too long, alone or together with the others: simplify it, \
+         begin it with `^` and a literal text, or split the definitions"
     )]
-    MatchingTooSlow,
+    PatternTooSlow(String),
     /// The broker cannot honour these parts of the definitions. Each is one line that names the part and the reason.
     #[error("the broker cannot honour these definitions:{}", lines(.0))]
     NotHonoured(Vec<String>),
@@ -86,11 +88,12 @@ pub(super) struct Definitions {
     /// Every policy, with its pattern if that is supported.
     policies: Vec<(ExportedPolicy, Option<Pattern>)>,
     patterns: Compiler,
+    budget: Budget,
     /// Why the import of RabbitMQ 4.3 refuses the permissions of a user in a virtual host.
     refused_permissions: BTreeMap<(String, String), String>,
     /// The default queue types that are in the `metadata` of their virtual hosts.
     imported_default_types: BTreeMap<String, String>,
-    /// An export has no users, so it need not compile their patterns.
+    /// An export has no users, so it only lists their permissions.
     skips_permissions: bool,
     /// The permissions that were skipped.
     exported_permissions: Vec<ExportedPermission>,
@@ -167,27 +170,22 @@ impl Definitions {
 
     /// Declares all that the broker accepts. Returns the rest.
     pub(super) fn apply(mut self, broker: &Shared) -> Result<Vec<String>, DefinitionsError> {
-        let deadline = MatchingDeadline::start();
+        self.check_matching()?;
+
         let mut items = std::mem::take(&mut self.items);
         items.sort_by_key(|item| item.step.rank());
         let topology = items.split_off(items.partition_point(|item| item.step.rank() == 0));
-        self.take_all(items, broker, deadline)?;
+        self.take_all(items, broker);
 
         for host in broker.hosts.values() {
             host.with(|host, _| host.apply_policies_to_exchanges());
-            deadline.check()?;
         }
 
-        self.take_all(topology, broker, deadline)?;
+        self.take_all(topology, broker);
         Ok(self.not_honoured)
     }
 
-    fn take_all(
-        &mut self,
-        items: Vec<Item>,
-        broker: &Shared,
-        deadline: MatchingDeadline,
-    ) -> Result<(), DefinitionsError> {
+    fn take_all(&mut self, items: Vec<Item>, broker: &Shared) {
         let client = Client::new(ConnectionId::NONE, Access::everything());
         for Item {
             host, label, step, ..
@@ -198,29 +196,16 @@ impl Definitions {
                 Ok(keys) => self.leave_out(&label, &format!("unsupported keys: {keys:?}")),
                 Err(refusal) => self.leave_out(&label, &refusal.text),
             }
-            deadline.check()?;
         }
-        Ok(())
     }
 }
 
-/// Limits the matching of the policies against all names of the definitions.
-#[derive(Clone, Copy)]
-struct MatchingDeadline(Instant);
-
-impl MatchingDeadline {
-    const TIME_MAX: Duration = Duration::from_secs(5 * 60);
-
-    fn start() -> Self {
-        Self(Instant::now() + Self::TIME_MAX)
-    }
-
-    fn check(self) -> Result<(), DefinitionsError> {
-        match Instant::now() < self.0 {
-            true => Ok(()),
-            false => Err(DefinitionsError::MatchingTooSlow),
-        }
-    }
+fn policy_label(policy: &ExportedPolicy) -> String {
+    let sort = match policy.is_operator_policy {
+        true => "operator policy",
+        false => "policy",
+    };
+    format!("{sort} {:?} in {:?}", policy.name, policy.virtual_host)
 }
 
 fn permissions_label(user: &str, host: &str) -> String {

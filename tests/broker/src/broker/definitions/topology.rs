@@ -5,8 +5,8 @@ use amqp_codec::{ShortStr, Table, exchange, queue};
 use super::super::host::Policy;
 use super::super::pattern::PatternError;
 use super::file::{Reader, has_limit, ignore};
-use super::import_rules::{check_arguments, check_operator_policy, check_pattern, check_policy};
-use super::{ExportedPolicy, Step, warn};
+use super::import_rules::{check_arguments, check_operator_policy, check_patterns, check_policy};
+use super::{ExportedPolicy, Step, policy_label, warn};
 use crate::json::{Object, whole};
 
 type Name = ShortStr<'static>;
@@ -36,26 +36,24 @@ impl Reader<'_> {
             );
             return Ok(());
         }
-        let label = format!("operator policy {name:?} in {host:?}");
-        self.read_policy(&label, host, &name, item.object("value")?, true)?;
+        let label = self.read_policy(host, &name, item.object("value")?, true)?;
         self.finish(&label, item);
         Ok(())
     }
 
     pub(super) fn policy(&mut self, mut item: Object) -> Result<(), String> {
         let (name, host): (Name, _) = (item.need("name")?, self.host_of(&mut item)?);
-        let label = format!("policy {name:?} in {host:?}");
-        self.read_policy(&label, host, &name, item, false)
+        self.read_policy(host, &name, item, false).map(drop)
     }
 
+    /// Returns the label of the policy.
     fn read_policy(
         &mut self,
-        label: &str,
         host: String,
         name: &Name,
         mut item: Object,
         is_operator_policy: bool,
-    ) -> Result<(), String> {
+    ) -> Result<String, String> {
         let pattern = item.need("pattern")?;
         let priority = item.get("priority")?;
         let definition = item.need("definition")?;
@@ -71,9 +69,16 @@ impl Reader<'_> {
         if written.definition.len() > POLICY_KEYS_MAX {
             return Err(item.wrong("definition", "an object with at most 100 keys"));
         }
-        self.finish(label, item);
+        let label = policy_label(&written);
+        self.finish(&label, item);
 
-        let pattern = self.definitions.patterns.policy(&written.pattern);
+        let texts = std::slice::from_ref(&written.pattern);
+        let compiled = self.compile(&label, texts, |compiler| {
+            (compiler.policy(&written.pattern), check_patterns(texts))
+        });
+        let Some((pattern, checked)) = compiled else {
+            return Ok(label);
+        };
         match &pattern {
             Ok(pattern) => {
                 let policy = Policy {
@@ -84,22 +89,22 @@ impl Reader<'_> {
                     definition: written.definition.clone(),
                     is_operators: is_operator_policy,
                 };
-                let mut checked = check_pattern(&written.pattern).and(check_policy(&definition));
+                let mut checked = checked.and(check_policy(&definition));
                 if is_operator_policy {
                     checked = checked.and(check_operator_policy(&definition, priority));
                 }
-                self.add(&written.virtual_host, label, Step::Policy(policy), checked);
+                self.add(&written.virtual_host, &label, Step::Policy(policy), checked);
             }
             Err(error @ PatternError::Unsupported(_)) => {
                 let reason = error.to_string();
-                self.definitions.leave_out(label, &reason);
+                self.definitions.leave_out(&label, &reason);
                 let line = format!("{label}: {reason}");
                 self.definitions.ignored_policies.push(line);
             }
-            Err(PatternError::TooLarge) => self.too_large = Some(label.to_owned()),
+            Err(PatternError::TooLarge) => self.refuse_too_large(&label),
         }
         self.definitions.policies.push((written, pattern.ok()));
-        Ok(())
+        Ok(label)
     }
 
     pub(super) fn exchange(&mut self, mut item: Object) -> Result<(), String> {

@@ -47,12 +47,30 @@ pub(crate) use gauge::Gauge;
 pub(crate) use held::{Held, QueueId, Settlement};
 pub(crate) use letter::Letter;
 use name::Name;
+pub(crate) use name::cleaned;
 pub(crate) use policy::{Policies, Policy};
 pub(crate) use publish::Route;
 use queue::Queue;
 pub(crate) use queue::{Got, Overdue, Sender};
 use replies::Replies;
 pub use rules::{UnknownVersion, Version};
+
+/// The name and the type of each, and whether it is internal.
+const PREDECLARED_EXCHANGES: [(&str, Kind, bool); 7] = [
+    ("", Kind::Direct, false),
+    ("amq.direct", Kind::Direct, false),
+    ("amq.fanout", Kind::Fanout, false),
+    ("amq.headers", Kind::Headers, false),
+    ("amq.match", Kind::Headers, false),
+    ("amq.rabbitmq.trace", Kind::Topic, true),
+    ("amq.topic", Kind::Topic, false),
+];
+
+pub(crate) fn predeclared_exchanges() -> impl Iterator<Item = ShortStr<'static>> {
+    PREDECLARED_EXCHANGES
+        .into_iter()
+        .map(|(name, ..)| ShortStr::from_static(name))
+}
 
 /// What a queue holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,16 +125,7 @@ impl<S: Subscriber> VirtualHost<S> {
         topology: Gauge,
         started: (Instant, SystemTime),
     ) -> Self {
-        let exchanges = [
-            ("", Kind::Direct, false),
-            ("amq.direct", Kind::Direct, false),
-            ("amq.fanout", Kind::Fanout, false),
-            ("amq.headers", Kind::Headers, false),
-            ("amq.match", Kind::Headers, false),
-            ("amq.rabbitmq.trace", Kind::Topic, true),
-            ("amq.topic", Kind::Topic, false),
-        ];
-        let exchanges = exchanges.map(|(name, kind, internal)| {
+        let exchanges = PREDECLARED_EXCHANGES.map(|(name, kind, internal)| {
             (
                 ShortStr::from_static(name),
                 Exchange::predeclared(kind, internal),

@@ -4,7 +4,7 @@ use amqp_codec::ShortStr;
 pub(super) type Name = ShortStr<'static>;
 
 /// The name without line breaks, which RabbitMQ removes.
-pub(super) fn cleaned(name: &ShortStr<'_>) -> Name {
+pub(crate) fn cleaned(name: &ShortStr<'_>) -> Name {
     let is_break = |byte: &u8| matches!(byte, b'\r' | b'\n');
     if !name.as_bytes().iter().any(is_break) {
         return name.clone().into_owned();

@@ -242,7 +242,7 @@ impl Ranking {
                 Verdict::NoMatch => {}
                 _ if !applies(policy) => {}
                 Verdict::Match => return Some(&policy.definition),
-                Verdict::Undecided => _ = undecided.get_or_insert(policy),
+                Verdict::Undecided | Verdict::TooSlow => _ = undecided.get_or_insert(policy),
             }
         }
         None

@@ -2,6 +2,8 @@
 //!
 //! The README lists the limits.
 
+mod budget;
+mod cost;
 mod syntax;
 #[cfg(test)]
 mod tests;
@@ -12,13 +14,16 @@ use std::time::{Duration, Instant};
 
 use pcre2::bytes::Regex;
 
+pub(crate) use budget::{Budget, OutOfTime, Work};
 pub use syntax::PatternError;
-pub(crate) use syntax::Source;
+pub(crate) use syntax::{Source, check_size};
 
 /// The memory of all compiled patterns of the policies of a broker or an export, in bytes.
 const MEMORY_MAX: usize = 256 << 20;
 /// After this time on one name, no further pattern runs.
 const NAME_TIME_MAX: Duration = Duration::from_secs(10);
+/// The error code of `pcre2.h` for a match that has used up its steps.
+const MATCH_LIMIT: i32 = -47;
 
 /// Whether a pattern matches a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,23 +33,39 @@ pub(crate) enum Verdict {
     /// Finding out would take too long. RabbitMQ takes this for no match, but its limit depends on
     /// its version.
     Undecided,
+    /// The match has used up its steps, and got fewer than on RabbitMQ because each is so long.
+    TooSlow,
 }
 
 /// A compiled pattern.
 #[derive(Debug, Clone)]
-pub(crate) struct Pattern(Arc<Regex>);
+pub(crate) struct Pattern {
+    regex: Arc<Regex>,
+    /// The limit on the steps from each position in a name.
+    steps: usize,
+}
 
 impl Pattern {
     pub(crate) fn new(source: &Source) -> Self {
-        Self(Arc::new(source.compile()))
+        let steps = cost::steps(source.as_str());
+        let regex = Arc::new(source.compile(steps));
+        Self { regex, steps }
     }
 
     pub(crate) fn test(&self, name: &[u8]) -> Verdict {
+        // The steps are too many for a longer text, as `x-dead-letter-exchange` can be.
+        if name.len() > cost::NAME_MAX {
+            return Verdict::Undecided;
+        }
+
         // With `is_match`, each pattern would keep the memory of its longest match.
-        let mut scratch = self.0.capture_locations();
-        match self.0.captures_read(&mut scratch, name) {
+        let mut scratch = self.regex.capture_locations();
+        match self.regex.captures_read(&mut scratch, name) {
             Ok(Some(_)) => Verdict::Match,
             Ok(None) => Verdict::NoMatch,
+            Err(error) if error.code() == MATCH_LIMIT && self.steps < cost::STEPS_MAX => {
+                Verdict::TooSlow
+            }
             Err(_) => Verdict::Undecided,
         }
     }
@@ -64,7 +85,7 @@ impl Compiler {
         }
 
         let source = Source::new(text)?;
-        self.memory += source.memory();
+        self.memory += cost::memory(source.as_str());
         if self.memory > MEMORY_MAX {
             return Err(PatternError::TooLarge);
         }

@@ -4,8 +4,8 @@ use std::sync::{Arc, LazyLock};
 
 use pcre2::bytes::Regex;
 
-/// The limits of one match. The first is that of RabbitMQ 4.3, and the second is in KiB.
-const LIMITS: &str = "(*LIMIT_MATCH=50000)(*LIMIT_HEAP=32768)";
+/// The memory of one match, in KiB.
+const HEAP_MAX: usize = 32 << 10;
 /// The length of the longest pattern, in bytes.
 const TEXT_MAX: usize = 128 << 10;
 /// Each hyphen that is rewritten takes another compilation.
@@ -44,6 +44,7 @@ impl Source {
     /// Also accepts a hyphen after a set, as in `[\w-.]`. The PCRE of Erlang 27 and older takes it
     /// for a plain hyphen.
     pub(crate) fn new(text: &str) -> Result<Self, PatternError> {
+        check_size(text)?;
         check_supported(text)?;
 
         let mut source = text.to_owned();
@@ -60,29 +61,26 @@ impl Source {
         Err(PatternError::TooLarge)
     }
 
-    pub(super) fn compile(&self) -> Regex {
-        Regex::new(&format!("{LIMITS}{}", self.0)).expect("limits do not make a pattern invalid")
+    pub(super) fn as_str(&self) -> &str {
+        &self.0
     }
 
-    /// An upper bound on the memory of the compiled pattern, in bytes.
-    ///
-    /// The crate does not tell the size. But PCRE2 copies a group for each repetition, and refuses
-    /// a program of more than 64 KiB.
-    pub(super) fn memory(&self) -> usize {
-        let program = match Regex::new(&format!("(?:{}){{32}}", self.0)) {
-            Ok(_) => 2 << 10,
-            Err(_) => 64 << 10,
-        };
-        let group_names = size_of::<Option<String>>() * self.0.matches('(').count();
-        (2 << 10) + program + group_names + 2 * self.0.len()
+    pub(super) fn compile(&self, steps: usize) -> Regex {
+        let limited = format!("(*LIMIT_MATCH={steps})(*LIMIT_HEAP={HEAP_MAX}){}", self.0);
+        Regex::new(&limited).expect("limits do not make a pattern invalid")
+    }
+}
+
+/// Refuses a text on which a single compilation could take long.
+pub(crate) fn check_size(text: &str) -> Result<(), PatternError> {
+    match text.len() > TEXT_MAX {
+        true => Err(PatternError::TooLarge),
+        false => Ok(()),
     }
 }
 
 fn check_supported(text: &str) -> Result<(), PatternError> {
     let unsupported = |reason: &str| Err(PatternError::Unsupported(reason.to_owned()));
-    if text.len() > TEXT_MAX {
-        return Err(PatternError::TooLarge);
-    }
     // Such a setting would replace ours.
     if text.starts_with("(*") && text.contains("(*LIMIT_") {
         return unsupported("it sets its own limits");

@@ -1,6 +1,6 @@
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use super::{Compiler, Matcher, PatternError, Verdict};
+use super::{Budget, Compiler, Matcher, PatternError, Verdict, Work, cost};
 
 fn verdict(pattern: &str, name: &str) -> Verdict {
     let pattern = Compiler::default().policy(pattern).unwrap();
@@ -82,6 +82,53 @@ fn a_match_of_more_than_50_000_steps_is_undecided() {
     for (length, expected) in [(13, Verdict::NoMatch), (16, Verdict::Undecided)] {
         let name = format!("{}!", "a".repeat(length));
         assert_eq!(verdict("^(a+)+$", &name), expected, "{length}");
+    }
+}
+
+/// A match has 409,600,000 operations, which are 1,600,000 for each of 256 positions.
+#[test]
+fn a_pattern_with_long_steps_gets_fewer() {
+    let boundaries = r"\B".repeat(999);
+    for (pattern, expected) in [
+        (r"(\w+\.?)+$".to_owned(), 50_000),
+        (r"a\.".repeat(5000), 50_000),
+        (format!("{boundaries}$"), 1600),
+        (format!("^(a|b){boundaries}"), 50_000),
+        (format!("^a|{}", r"\B".repeat(998)), 1600),
+        // These compile to between 512 bytes and 2 KiB.
+        (r"(?:\B){100}".to_owned(), 781),
+        (r"(?x)(?:\B) {100}".to_owned(), 781),
+        (r"(?:\B)\E{100}".to_owned(), 781),
+        (r"(a)[0-9]{100}".to_owned(), 50_000),
+        // A property counts for 127.5 operations.
+        (r"[\pL\PN]".to_owned(), 1_600_000 / 257),
+        (r"(*UCP)[\w]".to_owned(), 1_600_000 / 258),
+        ("a(*SKIP:b)".to_owned(), 223),
+    ] {
+        assert_eq!(cost::steps(&pattern), expected, "{pattern:.40}");
+    }
+}
+
+#[test]
+fn a_text_that_is_too_long_for_a_name_is_undecided() {
+    assert_eq!(verdict("a", &"a".repeat(255)), Verdict::Match);
+    assert_eq!(verdict("a", &"a".repeat(256)), Verdict::Undecided);
+}
+
+#[test]
+fn the_budget_grows_with_the_work_up_to_five_minutes() {
+    let of_many = Work::Match { patterns: 10_000 };
+    // The work, the microseconds that each piece takes, and how many pieces succeed.
+    for (work, microseconds, expected) in [
+        (of_many, 1_000_000, 5),
+        (of_many, 1020, 4999),
+        (Work::Match { patterns: 1 }, 1000, 299_999),
+        (Work::Compile { bytes: 9000 }, 20_000, 499),
+    ] {
+        let mut budget = Budget::default();
+        let time = Duration::from_micros(microseconds);
+        let charged = (0..1_000_000).take_while(|_| budget.charge(work, time).is_ok());
+        assert_eq!(charged.count(), expected, "{work:?}");
     }
 }
 

@@ -1,0 +1,74 @@
+//! Estimates the memory of a pattern and the work of a match, which the crate `pcre2` does not tell.
+//!
+//! PCRE2 counts a step only where it may have to backtrack, and counts anew from each position in
+//! the name. Between two steps, it can run through thousands of operations such as `\B`. So a
+//! pattern with long steps gets fewer of them.
+
+use pcre2::bytes::Regex;
+
+/// The limit of RabbitMQ 4.3 on the steps from one position in the name.
+pub(super) const STEPS_MAX: usize = 50_000;
+/// The length of the longest name, in bytes.
+pub(super) const NAME_MAX: usize = 255;
+/// The operations of one match. A pattern with up to 32 in a step has all steps at each position.
+const OPERATIONS_MAX: usize = 32 * STEPS_MAX * (NAME_MAX + 1);
+/// The size of the largest program of PCRE2, in bytes.
+const PROGRAM_MAX: usize = 64 << 10;
+
+/// An upper bound on the memory of the compiled pattern, in bytes.
+pub(super) fn memory(source: &str) -> usize {
+    let group_names = size_of::<Option<String>>() * source.matches('(').count();
+    (2 << 10) + program_size(source, &[2 << 10]) + group_names + 2 * source.len()
+}
+
+/// The steps that a match may take from each position.
+pub(super) fn steps(source: &str) -> usize {
+    let positions = if is_anchored(source) { 1 } else { NAME_MAX + 1 };
+    let steps = OPERATIONS_MAX / positions / operations_in_step(source).max(1);
+    let steps = steps.clamp(1, STEPS_MAX);
+
+    // Each such verb that finds no mark starts the match again, with a new count.
+    match source.contains("(*SKIP:") {
+        true => steps.isqrt(),
+        false => steps,
+    }
+}
+
+/// PCRE2 refuses a `DEFINE` group that has alternatives, and so tells whether the `^` holds for all.
+fn is_anchored(source: &str) -> bool {
+    source.starts_with('^')
+        && (!source.contains('|') || Regex::new(&format!("(?(DEFINE){source})")).is_ok())
+}
+
+/// Literal text does not count: it uses up the name, so that a step cannot pass much of it.
+fn operations_in_step(source: &str) -> usize {
+    let operators = match may_copy_group(source) {
+        true => program_size(source, &[512, 2 << 10, 8 << 10, 32 << 10]),
+        false => {
+            let operators = source.matches(['\\', '^', '$', '|', '(', '?', '*', '{']);
+            operators.count() - source.matches(r"\.").count()
+        }
+    };
+
+    // A repeated class looks up each of its Unicode properties for each character of the name.
+    let properties = match source.contains("(*U") {
+        true => source.matches(['\\', '[']).count(),
+        false => source.matches(r"\p").count() + source.matches(r"\P").count(),
+    };
+    operators + properties * NAME_MAX / 2
+}
+
+/// Whether a count may follow a group. White space or `\E` can stand between the two.
+fn may_copy_group(source: &str) -> bool {
+    source.as_bytes().array_windows().any(|&[before, byte]| {
+        byte == b'{' && (matches!(before, b')' | b'E') || !before.is_ascii_graphic())
+    })
+}
+
+/// The first of these sizes that the program fits in. PCRE2 copies a group for each repetition, and
+/// refuses a program above its limit.
+fn program_size(source: &str, sizes: &[usize]) -> usize {
+    let fits =
+        |size: &usize| Regex::new(&format!("(?:{source}){{{}}}", PROGRAM_MAX / size)).is_ok();
+    sizes.iter().copied().find(fits).unwrap_or(PROGRAM_MAX)
+}
