@@ -132,13 +132,10 @@ impl Sides {
             return matches;
         }
 
-        for policy in &export.policies {
-            if policy.virtual_host == host
-                && self.may_read_as_latin1(&policy.pattern, name)
-                && !matches
-                    .undecided
-                    .iter()
-                    .any(|known| ptr::eq(*known, policy))
+        let known = BTreeSet::from_iter(matches.undecided.iter().copied().map(ptr::from_ref));
+        for policy in export.policies_in(host) {
+            if self.may_read_as_latin1(&policy.pattern, name)
+                && !known.contains(&ptr::from_ref(policy))
             {
                 matches.undecided.push(policy);
             }

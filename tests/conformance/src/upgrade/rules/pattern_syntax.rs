@@ -24,7 +24,8 @@ const VARYING: &str = "a varying length in a look-behind";
 /// The error code of `pcre2.h` for a look-behind of varying length that can exceed 255 bytes.
 const MAX_VAR_LOOKBEHIND_EXCEEDED: i32 = 200;
 
-/// What only PCRE2 accepts, each with the regular expression that finds it in a pattern.
+/// What only PCRE2 accepts, each with the regular expression that finds it in a pattern. The
+/// searches for a `}` are limited, or their time would grow with the square of a pattern's length.
 #[rustfmt::skip]
 const NEWER_SYNTAX: [(&str, &str); 7] = [
     ("a newer kind of group", r"\(\? (?: <?\* | \[ | \(VERSION )"),
@@ -35,8 +36,8 @@ const NEWER_SYNTAX: [(&str, &str); 7] = [
         | (?: PRUNE | SKIP | THEN ) [:)] | (?:MARK)? : | LIMIT_(?:MATCH|RECURSION) = ) \w* [:=]?"),
     (VARYING, r"\(\?<[=!] (?: [^)\\] | \\[^1-7] ){0,255}+ \\[1-7]"),
     ("a newer spelling of a property", r"(?: \[ (?: \\[^pP] | [^]\\] | \\[pP]\{[A-Z]\w*\} )*+ )?
-        \\[pP] (?: [a-z] | \{ (?= \^?[a-z] | [\w^]*+ [:=\ ] ) [^}]*+ \} )"),
-    ("a newer spelling of a number or a name", r"\\[xogk] \{ \w*+ [\ +] [^}]*+ \}"),
+        \\[pP] (?: [a-z] | \{ (?= \^?[a-z] | [\w^]*+ [:=\ ] ) [^}]{0,255}+ \} )"),
+    ("a newer spelling of a number or a name", r"\\[xogk] \{ \w*+ [\ +] [^}]{0,255}+ \}"),
 ];
 
 /// Passes over a quotation, an escape, a comment or a class, which contain no syntax.
