@@ -222,6 +222,7 @@ async fn the_program_warns_of_what_loads_but_may_surprise() {
         r#"queue "amq.gen-1" in "/": it is skipped"#,
         r#"queue "both" in "/": `type` is ignored"#,
         r#"queue "vans" in "/": RabbitMQ's import ignores `type`, and makes a classic queue"#,
+        r#"queue "limited" in "/": without the argument x-queue-type, RabbitMQ's import makes a classic queue, and refuses it"#,
         r#"queue "old" in "shop": RabbitMQ's import ignores `type`, and makes a quorum queue"#,
         r#"queue "old" in "/": the first definition counts"#,
     ];

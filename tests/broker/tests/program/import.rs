@@ -21,6 +21,14 @@ fn queue(arguments: Json) -> Json {
     json!({"queues": [{"name": "q", "arguments": arguments}]})
 }
 
+/// A queue with `type`, in a virtual host with this default type.
+fn typed_queue(default_type: &str, queue_type: &str, arguments: Json) -> Json {
+    json!({
+        "vhosts": [{"name": "/", "metadata": {"default_queue_type": default_type}}],
+        "queues": [{"name": "q", "type": queue_type, "arguments": arguments}],
+    })
+}
+
 fn binding(source: &str, key: &str, arguments: Json) -> Json {
     json!({"queues": [{"name": "q"}], "bindings": [{
         "source": source, "destination": "q", "destination_type": "queue",
@@ -64,6 +72,15 @@ async fn as_4_3_it_refuses_what_the_import_refuses() {
         }}]}),
         queue(json!({"x-max-length": 1e6})),
         queue(json!({"own": [{"a": null}]})),
+        typed_queue("undefined", "quorum", json!({"x-delivery-limit": 5})),
+        typed_queue("quorum", "classic", json!({"x-max-priority": 5})),
+        typed_queue("quorum", "stream", json!({"x-max-age": "1D"})),
+        typed_queue("stream", "classic", json!({"x-message-ttl": 5})),
+        // The import ignores a default type beside the `metadata`.
+        json!({
+            "vhosts": [{"name": "/", "default_queue_type": "quorum"}],
+            "queues": [{"name": "q", "arguments": {"x-delivery-limit": 5}}],
+        }),
         json!({"exchanges": [{"name": "e", "type": "direct", "arguments": {"a": null}}]}),
         binding("amq.headers", "", json!({"a": null})),
         binding("amq.topic", "#.#.#", json!({})),
@@ -96,6 +113,18 @@ async fn what_is_valid_or_has_no_effect_loads() {
         ),
         operator_policy(json!({"overflow": "reject-publish", "delivery-limit": -1})),
         queue(json!({"own": 1.0})),
+        typed_queue("quorum", "quorum", json!({"x-delivery-limit": 5})),
+        typed_queue(
+            "quorum",
+            "quorum",
+            json!({"x-delivery-limit": 5, "x-queue-type": "undefined"}),
+        ),
+        typed_queue(
+            "classic",
+            "quorum",
+            json!({"x-delivery-limit": 5, "x-queue-type": "quorum"}),
+        ),
+        typed_queue("quorum", "classic", json!({"x-message-ttl": 5})),
         topic_permission("guest", "/", ".*"),
         topic_permission("guest", "/", "^.*$"),
         queue(json!({"x-queue-type": "undefined"})),

@@ -15,7 +15,7 @@ use std::fmt::Write as _;
 use amqp_codec::{ShortStr, Table, exchange, queue, short};
 
 use super::access::{Access, Users};
-use super::host::{Client, ConnectionId, Policy};
+use super::host::{Client, ConnectionId, Policy, Subscriber, VirtualHost, type_by_default};
 use super::pattern::{Budget, Compiler, Pattern};
 use super::refusal::Refusal;
 use super::server::Shared;
@@ -191,7 +191,9 @@ impl Definitions {
             host, label, step, ..
         } in items
         {
-            match take(step, &label, broker, &host, &client) {
+            let default_type = self.imported_default_types.get(&host);
+            let default_type = default_type.map_or("classic", String::as_str);
+            match take(step, &label, broker, &host, default_type, &client) {
                 Ok(keys) if keys.is_empty() => {}
                 Ok(keys) => self.leave_out(&label, &format!("unsupported keys: {keys:?}")),
                 Err(refusal) => self.leave_out(&label, &refusal.text),
@@ -225,12 +227,44 @@ fn keep_first(label: &str, refusal: &Refusal) {
     );
 }
 
-/// Returns the keys of a policy that have no effect.
+/// RabbitMQ's import gives a queue without `x-queue-type` the default type in the `metadata` of its
+/// virtual host, whatever else the file says. Fails if that type refuses an argument.
+fn check_imported_type(
+    host: &VirtualHost<impl Subscriber>,
+    label: &str,
+    declare: &queue::Declare<'static>,
+    written_type: Option<&str>,
+    default_type: &str,
+) -> Result<(), Refusal> {
+    let argument = declare.arguments.get("x-queue-type");
+    if argument.is_some_and(|argument| argument.as_str() != Some("undefined")) {
+        return Ok(());
+    }
+
+    let imported = type_by_default(declare, default_type);
+    if let Err(refusal) = host.check_arguments_as(declare, imported) {
+        return Err(Refusal::precondition(format!(
+            "without the argument x-queue-type, RabbitMQ's import makes a {imported} queue, and refuses it: {}",
+            refusal.text
+        )));
+    }
+    if written_type.is_some_and(|written| written != imported) {
+        let text = format!(
+            "RabbitMQ's import ignores `type`, and makes a {imported} queue: add the argument x-queue-type"
+        );
+        warn(label, &text);
+    }
+    Ok(())
+}
+
+/// Returns the keys of a policy that have no effect. `default_type` is the one that RabbitMQ's import
+/// gives to the virtual host.
 fn take(
     step: Step,
     label: &str,
     broker: &Shared,
     host: &str,
+    default_type: &str,
     client: &Client,
 ) -> Result<Vec<String>, Refusal> {
     let host = broker
@@ -245,24 +279,35 @@ fn take(
                 Err(refusal) if host.has_exchange(&declare.exchange) => keep_first(label, &refusal),
                 declared => declared?,
             },
-            Step::Queue { mut declare, written_type: kind, .. } => {
-                let imported: &str = host.default_queue_type(&declare);
-                if kind.as_ref().is_some_and(|kind| kind != imported) {
-                    let text: String = format!(
-                        "RabbitMQ's import ignores `type`, and makes a {imported} queue: add the argument x-queue-type"
-                    );
-                    warn(label, &text);
-                }
-                declare.arguments.extend(kind.map(|kind| (short!("x-queue-type"), kind)));
-                match host.queue_declare(client, &declare, now) {
-                    Err(refusal) if host.queue_id(declare.queue.as_bytes()).is_some() => keep_first(label, &refusal),
-                    declared => drop(declared?),
+            Step::Queue {
+                mut declare,
+                written_type: kind,
+                ..
+            } => {
+                let imported =
+                    check_imported_type(host, label, &declare, kind.as_deref(), default_type);
+                declare
+                    .arguments
+                    .extend(kind.map(|kind| (short!("x-queue-type"), kind)));
+                let declared = match &imported {
+                    Err(refusal) if broker.version.rules().checks_imports => Err(refusal.clone()),
+                    _ => host.queue_declare(client, &declare, now),
+                };
+                match (declared, imported) {
+                    (Ok(_), Ok(())) => {}
+                    (Ok(_), Err(refusal)) => warn(label, &refusal.text),
+                    (Err(refusal), _) if host.queue_id(declare.queue.as_bytes()).is_some() => {
+                        keep_first(label, &refusal)
+                    }
+                    (Err(refusal), _) => return Err(refusal),
                 }
             }
             Step::BindExchange(bind) => host.exchange_bind(client, &bind, true)?,
             Step::BindQueue(bind) => host.queue_bind(client, &bind)?,
             Step::TopicPermission { exchange } => {
-                if broker.version.rules().checks_imports && !host.has_exchange(&ShortStr::cut(&exchange)) {
+                if broker.version.rules().checks_imports
+                    && !host.has_exchange(&ShortStr::cut(&exchange))
+                {
                     return Err(Refusal::precondition("there is no such exchange"));
                 }
             }

@@ -52,6 +52,7 @@ pub(crate) use policy::{Policies, Policy};
 pub(crate) use publish::Route;
 use queue::Queue;
 pub(crate) use queue::{Got, Overdue, Sender};
+pub(crate) use queues::type_by_default;
 use replies::Replies;
 pub use rules::{UnknownVersion, Version};
 

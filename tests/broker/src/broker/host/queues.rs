@@ -14,6 +14,12 @@ use super::settings::Settings;
 use super::value::type_name;
 use super::{Client, QueueId, Subscriber, VirtualHost};
 
+/// The type of a queue that is declared without `x-queue-type` in a virtual host with this default.
+pub(crate) fn type_by_default<'t>(declare: &method::Declare<'_>, default: &'t str) -> &'t str {
+    let fits = declare.durable && !declare.auto_delete;
+    if fits { default } else { "classic" }
+}
+
 impl<S: Subscriber> VirtualHost<S> {
     /// Answers queue.declare.
     pub(crate) fn queue_declare(
@@ -72,7 +78,7 @@ impl<S: Subscriber> VirtualHost<S> {
             declare.arguments.remove("x-queue-type");
         }
         if !declare.arguments.contains_key("x-queue-type") {
-            let name = self.default_queue_type(&declare);
+            let name = type_by_default(&declare, self.default_type);
             // RabbitMQ sorts the table here, which decides the argument that an error names.
             let mut sorted: Vec<_> = declare.arguments.iter().collect();
             sorted.push((short!("x-queue-type"), name.into()));
@@ -147,10 +153,21 @@ impl<S: Subscriber> VirtualHost<S> {
         declared
     }
 
-    /// The type of a queue that is declared without `x-queue-type`.
-    pub(crate) fn default_queue_type(&self, declare: &method::Declare<'_>) -> &'static str {
-        let fits = declare.durable && !declare.auto_delete;
-        if fits { self.default_type } else { "classic" }
+    /// Checks the arguments of a queue without `x-queue-type` against this type. An unknown type
+    /// has no rules to check.
+    pub(crate) fn check_arguments_as(
+        &self,
+        declare: &method::Declare<'static>,
+        queue_type: &str,
+    ) -> Result<(), Refusal> {
+        let mut types = self.version.queue_types().iter();
+        let Some(rules) = types.find(|rules| rules.name == queue_type) else {
+            return Ok(());
+        };
+        let mut arguments = declare.arguments.clone();
+        arguments.remove("x-queue-type");
+        self.subject(&declare.queue)
+            .check_arguments(rules, &arguments, |rules| rules.arguments)
     }
 
     /// Answers queue.purge.
