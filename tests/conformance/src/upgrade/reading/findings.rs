@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::difference::kind::{Class, Kind};
 use crate::upgrade::change::{Case, Change, Evidence, LIFT_LIMIT, SPLIT_BINDING};
-use crate::upgrade::rules::{Construct, RegexLibrary};
+use crate::upgrade::rules::{ArgumentAsKey, Construct, RegexLibrary};
 
 /// In the order of a report.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,6 +22,7 @@ pub(super) enum Finding {
     UnfinishedSearch,
     UnknownType,
     UnknownValue,
+    ArgumentInPolicy(ArgumentAsKey),
     PoliciesWithoutQueues,
     UndeclaredCopy,
     MirroringRefused,
@@ -66,6 +67,9 @@ impl Finding {
             Self::UnfinishedSearch => named(Class::Messages, "unfinished-search"),
             Self::UnknownType => named(Class::Messages, "unknown-type"),
             Self::UnknownValue => named(Class::Messages, "unknown-value"),
+            Self::ArgumentInPolicy(ArgumentAsKey::Argument(name) | ArgumentAsKey::Key(name)) => {
+                named(Class::Messages, &format!("policy-{name}"))
+            }
             Self::PoliciesWithoutQueues => named(Class::Messages, "policies-without-queues"),
             Self::UndeclaredCopy => named(Class::Messages, "undeclared-copy"),
             Self::MirroringRefused => named(Class::Answer, "import-mirroring"),
@@ -104,6 +108,7 @@ impl Finding {
                 "Not judged: the dead-letter routes that the search had no steps left for"
             }
             Self::UnknownValue => "Not judged: a setting with an unknown value",
+            Self::ArgumentInPolicy(_) => "Not judged: a policy that has a queue argument as a key",
             Self::PoliciesWithoutQueues => {
                 "Not judged: what the policies do, because the export has no queues"
             }
@@ -155,7 +160,17 @@ impl Finding {
                  exchange an alternate exchange; or {LIFT_LIMIT}"
             ),
             Self::UnfinishedSearch => "check one virtual host at a time, or split the export",
-            Self::UnknownValue => "write the real value into the export, and check again",
+            Self::UnknownValue => {
+                "write the real value into the export, or remove a key that the policy cannot \
+                 have, and check again"
+            }
+            Self::ArgumentInPolicy(ArgumentAsKey::Argument(name)) => &format!(
+                "remove this key from the policy, and give its queues the argument {name}, in the \
+                 export and in your applications"
+            ),
+            Self::ArgumentInPolicy(ArgumentAsKey::Key(name)) => {
+                &format!("rename this key to {name}, and check again")
+            }
             Self::PoliciesWithoutQueues => {
                 "export the definitions while your applications have their queues"
             }

@@ -11,7 +11,7 @@ use crate::upgrade::argument::Argument;
 use crate::upgrade::change::{Change, Evidence};
 use crate::upgrade::copy;
 use crate::upgrade::names::{self, Names};
-use crate::upgrade::rules::{is_mirroring_key, is_standard_exchange_type};
+use crate::upgrade::rules::{argument_as_key, is_mirroring_key, is_standard_exchange_type};
 use crate::upgrade::side::Queue;
 
 /// A queue or an exchange is listed under so many undecided policies.
@@ -98,8 +98,19 @@ impl Reading<'_> {
             let mut invalid = old.refused_keys(policy);
             let refused_now = new.refused_keys(policy);
             invalid.retain(|key| refused_now.contains(key) && !is_mirroring_key(key));
-            if !invalid.is_empty() {
-                let reason = format!("both versions refuse its {}", invalid.join(", "));
+
+            let mut others = Vec::new();
+            for key in invalid {
+                let Some(meant) = argument_as_key(&key) else {
+                    others.push(key);
+                    continue;
+                };
+                let text = Text::unknown(when(), &format!("RabbitMQ has no policy key {key}"));
+                self.findings
+                    .add(Finding::ArgumentInPolicy(meant), text, None);
+            }
+            if !others.is_empty() {
+                let reason = format!("both versions refuse its {}", others.join(", "));
                 let text = Text::unknown(when(), &reason);
                 self.findings.add(Finding::UnknownValue, text, None);
             }

@@ -106,8 +106,7 @@ impl Series {
             "ha-sync-mode" => OneOf(&["manual", "automatic"]),
             "ha-sync-batch-size" => AtLeast(1),
             "ha-promote-on-shutdown" | "ha-promote-on-failure" => OneOf(&["always", "when-synced"]),
-            // These exist only as arguments.
-            "max-priority" | "single-active-consumer" => Values::None,
+            _ if argument_as_key(key).is_some() => Values::None,
             // These belong to the sharding plugin.
             "shards-per-node" | "routing-key" => Any,
             _ if FEDERATION_KEYS.contains(&key) => Text,
@@ -160,6 +159,32 @@ const FEDERATION_KEYS: [&str; 3] = [
     "federation-upstream-set",
     "federation-upstream-pattern",
 ];
+
+/// Queue arguments that no policy can set, without their `x-`.
+const ARGUMENTS_ONLY: [&str; 4] = [
+    "max-priority",
+    "queue-type",
+    "quorum-initial-group-size",
+    "single-active-consumer",
+];
+
+/// What was meant by a key of a policy that RabbitMQ knows only as a queue argument.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ArgumentAsKey {
+    /// No policy can replace this argument.
+    Argument(String),
+    /// This key, which is the argument without its `x-`.
+    Key(String),
+}
+
+pub(crate) fn argument_as_key(key: &str) -> Option<ArgumentAsKey> {
+    let name = key.trim_start_matches("x-");
+    if ARGUMENTS_ONLY.contains(&name) {
+        return Some(ArgumentAsKey::Argument(format!("x-{name}")));
+    }
+    let is_key = name != key && Series::V4_3.values_of(name).is_some();
+    is_key.then(|| ArgumentAsKey::Key(name.to_owned()))
+}
 
 /// Whether the key is one of federation, or one that we do not know.
 pub(super) fn may_be_queue_key_of_plugin(key: &str) -> bool {

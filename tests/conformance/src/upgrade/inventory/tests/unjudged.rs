@@ -43,6 +43,27 @@ fn a_part_that_cannot_be_read_has_a_name_even_if_the_brokers_are_alike() {
 }
 
 #[test]
+fn a_policy_with_a_queue_argument_as_a_key_is_told_where_it_belongs() {
+    #[rustfmt::skip]
+    let rows = [
+        // The key, what the entry is named for, and a part of its remedy.
+        ("max-priority", "x-max-priority", "the argument x-max-priority,"),
+        ("x-max-priority", "x-max-priority", "the argument x-max-priority,"),
+        ("single-active-consumer", "x-single-active-consumer", "the argument x-single-active-consumer,"),
+        ("queue-type", "x-queue-type", "the argument x-queue-type,"),
+        ("quorum-initial-group-size", "x-quorum-initial-group-size", "the argument x-quorum-initial-group-size,"),
+        ("x-message-ttl", "message-ttl", "rename this key to message-ttl,"),
+    ];
+    for (key, name, remedy) in rows {
+        let policies = [policy("p", "", 0, json!({key: 5}))];
+        let definitions = json!({"policies": policies, "queues": [{"name": "q"}]});
+        let found = inventory(&definitions, upgrade());
+        assert_eq!(names(&found), [format!("messages:policy-{name}")]);
+        assert!(found.read[0].remedy.contains(remedy), "{key}");
+    }
+}
+
+#[test]
 fn a_class_of_letters_is_undecided_for_a_name_that_is_not_ascii() {
     #[rustfmt::skip]
     let rows = [
