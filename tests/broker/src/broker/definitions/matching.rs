@@ -1,7 +1,7 @@
 //! Tries the policies on all names of the definitions, and refuses a pattern that is too slow.
 //!
-//! A broker or the user of an export later repeats these matches, or some of them. So this one limit
-//! also bounds their time.
+//! A broker or the user of an export later repeats these matches, or some of them. So this one
+//! limit also bounds their time.
 
 use std::collections::{BTreeSet, HashMap};
 

@@ -244,21 +244,23 @@ fn check_imported_type(
     let imported = type_by_default(declare, default_type);
     if let Err(refusal) = host.check_arguments_as(declare, imported) {
         return Err(Refusal::precondition(format!(
-            "without the argument x-queue-type, RabbitMQ's import makes a {imported} queue, and refuses it: {}",
+            "without the argument x-queue-type, RabbitMQ's import makes a {imported} queue, \
+             and refuses it: {}",
             refusal.text
         )));
     }
     if written_type.is_some_and(|written| written != imported) {
         let text = format!(
-            "RabbitMQ's import ignores `type`, and makes a {imported} queue: add the argument x-queue-type"
+            "RabbitMQ's import ignores `type`, and makes a {imported} queue: \
+             add the argument x-queue-type"
         );
         warn(label, &text);
     }
     Ok(())
 }
 
-/// Returns the keys of a policy that have no effect. `default_type` is the one that RabbitMQ's import
-/// gives to the virtual host.
+/// Returns the keys of a policy that have no effect. `default_type` is the one that RabbitMQ's
+/// import gives to the virtual host.
 fn take(
     step: Step,
     label: &str,
@@ -271,6 +273,7 @@ fn take(
         .hosts
         .get(host)
         .ok_or_else(|| Refusal::no_host(host))?;
+    let checks_imports = broker.version.rules().checks_imports;
     host.with(|host, now| {
         match step {
             Step::Policy(policy) => return host.add_policy(policy),
@@ -289,25 +292,23 @@ fn take(
                 declare
                     .arguments
                     .extend(kind.map(|kind| (short!("x-queue-type"), kind)));
+
                 let declared = match &imported {
-                    Err(refusal) if broker.version.rules().checks_imports => Err(refusal.clone()),
+                    Err(refusal) if checks_imports => Err(refusal.clone()),
                     _ => host.queue_declare(client, &declare, now),
                 };
+                let exists = host.queue_id(declare.queue.as_bytes()).is_some();
                 match (declared, imported) {
                     (Ok(_), Ok(())) => {}
                     (Ok(_), Err(refusal)) => warn(label, &refusal.text),
-                    (Err(refusal), _) if host.queue_id(declare.queue.as_bytes()).is_some() => {
-                        keep_first(label, &refusal)
-                    }
+                    (Err(refusal), _) if exists => keep_first(label, &refusal),
                     (Err(refusal), _) => return Err(refusal),
                 }
             }
             Step::BindExchange(bind) => host.exchange_bind(client, &bind, true)?,
             Step::BindQueue(bind) => host.queue_bind(client, &bind)?,
             Step::TopicPermission { exchange } => {
-                if broker.version.rules().checks_imports
-                    && !host.has_exchange(&ShortStr::cut(&exchange))
-                {
+                if checks_imports && !host.has_exchange(&ShortStr::cut(&exchange)) {
                     return Err(Refusal::precondition("there is no such exchange"));
                 }
             }

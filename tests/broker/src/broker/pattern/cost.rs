@@ -1,4 +1,4 @@
-//! Estimates the memory of a pattern and the work of a match, which the crate `pcre2` does not tell.
+//! Estimates the memory of a pattern and the work of a match, which PCRE2's crate does not tell.
 //!
 //! PCRE2 counts a step only where it may have to backtrack, and counts anew from each position in
 //! the name. Between two steps, it can run through thousands of operations such as `\B`. So a
@@ -34,7 +34,7 @@ pub(super) fn steps(source: &str) -> usize {
     }
 }
 
-/// PCRE2 refuses a `DEFINE` group that has alternatives, and so tells whether the `^` holds for all.
+/// PCRE2 refuses a `DEFINE` group with alternatives, and so tells whether the `^` holds for all.
 fn is_anchored(source: &str) -> bool {
     source.starts_with('^')
         && (!source.contains('|') || Regex::new(&format!("(?(DEFINE){source})")).is_ok())
