@@ -1,5 +1,19 @@
-//! The recovering client: what it does in each event ([`events`], the table in its documentation),
-//! its [`recovery`], its publishers ([`publishing`]), and disorder on a live RabbitMQ ([`chaos`]).
+//! The tests of `Client`, in one folder for each subject.
+//!
+//! | folder | subject |
+//! |---|---|
+//! | [`connections`] | configuration, the use of channels, flushes and runtimes |
+//! | [`publishing`] | publishers, batches, sinks, their order, and outboxes |
+//! | [`consuming`] | subscriptions, gets, deliveries and streams |
+//! | [`workers`] | handlers, batches, retries, parking and stopping |
+//! | [`transactions`] | `Transaction` and `consume_tx` |
+//! | [`delivery_limit`] | how good messages stay below the delivery limit of a quorum queue |
+//! | [`dead_letters`] | queues of dead letters, listings and replays |
+//! | [`recovery`] | lost connections, channels, consumers and topology |
+//! | [`errors`] | the causes that errors name, and the broker's reply texts |
+//! | [`stress`] | restarts, disorder and load, and clusters |
+//!
+//! [`fixtures`] has what these folders share.
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "tests")]
 
 /// Makes a test of each function for each version.
@@ -31,41 +45,23 @@ macro_rules! on_each_stage {
         mod $module {$(
             #[tokio::test]
             async fn $name() {
-                let stage = crate::consuming::queue::Stage::in_memory(amqp_tests::Version::$version);
+                let stage = crate::fixtures::queue::Stage::in_memory(amqp_tests::Version::$version);
                 super::$name(stage.await).await;
             }
         )*}
     };
 }
 
-mod batches;
-mod chaos;
-mod cluster;
+mod connections;
 mod consuming;
+mod dead_letters;
 mod delivery_limit;
-mod deployment;
-mod events;
-mod fault_table;
-mod flood;
-mod flush;
-mod frugality;
-mod idle_channels;
-mod isolation;
-mod large_transactions;
-mod live;
-mod load;
-mod missing;
-mod names;
-mod operating;
-mod order;
-mod outbox;
+mod errors;
+mod fixtures;
 mod publishing;
 mod recovery;
-mod restarts;
-mod returns;
-mod runtimes;
-mod scripted;
-mod timing;
-mod worker;
+mod stress;
+mod transactions;
+mod workers;
 
 use amqp_test_support::client as support;

@@ -9,7 +9,7 @@ use amqp_client::{Consume, Overflow};
 use amqp_tests::peer::Greeting;
 use tokio::time::{Instant, sleep};
 
-use crate::scripted::{accept_consumer, greeting_of_rabbitmq, scripted};
+use crate::fixtures::scripted_server::{accept_consumer, greeting_of_rabbitmq, scripted};
 use crate::support::*;
 
 #[tokio::test(start_paused = true)]

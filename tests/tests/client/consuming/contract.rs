@@ -12,7 +12,7 @@ use amqp_tests::Version;
 use futures_util::future::join_all;
 use tokio::sync::{mpsc, oneshot};
 
-use super::queue::*;
+use crate::fixtures::queue::*;
 use crate::support::*;
 
 on_each_stage!(classic, quorum, stream);

@@ -10,7 +10,7 @@ use amqp_tests::Version;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
-use super::queue::*;
+use crate::fixtures::queue::*;
 use crate::support::*;
 
 on_each_stage!(

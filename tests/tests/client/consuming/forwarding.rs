@@ -8,7 +8,7 @@ use amqp_client::Message;
 use amqp_client::QueueType::{Classic, Quorum};
 use amqp_client::client::{Delivery, FailureReason};
 
-use super::queue::*;
+use crate::fixtures::queue::*;
 use crate::support::*;
 
 on_each_stage!(

@@ -1,19 +1,16 @@
-//! Consuming on each type of queue, on live RabbitMQ nodes and on the broker in memory. The tests read the result from the broker.
+//! Subscriptions, gets and their deliveries, on each type of queue. Most tests run both on RabbitMQ
+//! and on the broker in memory, and read the result from the broker.
 
-mod commit_kinds;
-mod confirmed_commits;
 mod confirms_in_a_stall;
 mod contract;
-mod dead_letters;
+mod deleted_queues;
+mod deliveries;
 mod ending;
-mod failures;
 mod forwarding;
 mod no_loss;
 mod positions;
 mod precautions;
 mod progress;
-pub(crate) mod queue;
 mod reports;
-mod room;
 mod streams;
-mod transactions;
+mod timing;

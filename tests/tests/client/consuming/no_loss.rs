@@ -13,7 +13,7 @@ use amqp_test_support::wait;
 use amqp_tests::Version;
 use tokio::time::{Instant, interval, sleep, sleep_until};
 
-use super::queue::*;
+use crate::fixtures::queue::*;
 use crate::support::*;
 
 /// These versions have a delivery limit by default, and differ in what counts against it.

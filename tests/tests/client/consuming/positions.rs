@@ -13,8 +13,8 @@ use tokio::io::DuplexStream;
 use tokio::sync::broadcast;
 use tokio::time::{Instant, sleep};
 
-use super::queue::ack;
-use crate::scripted::{Servers, scripted};
+use crate::fixtures::queue::ack;
+use crate::fixtures::scripted_server::{Servers, scripted};
 use crate::support::*;
 
 /// The tag of the subscription. Any other consumer is a probe.
@@ -36,7 +36,7 @@ struct Asked {
 }
 
 fn rabbitmq() -> Greeting {
-    crate::scripted::greeting_of_rabbitmq("4.0.0")
+    crate::fixtures::scripted_server::greeting_of_rabbitmq("4.0.0")
 }
 
 impl Server {

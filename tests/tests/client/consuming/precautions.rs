@@ -14,7 +14,7 @@ use amqp_client::{
 use amqp_tests::{Broker, Version};
 use futures_util::StreamExt;
 
-use super::queue::*;
+use crate::fixtures::queue::*;
 use crate::support::*;
 
 on_each_stage!(

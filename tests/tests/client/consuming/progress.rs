@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::queue::*;
+use crate::fixtures::queue::*;
 use crate::support::*;
 
 on_each_stage!(

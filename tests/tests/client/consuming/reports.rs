@@ -6,7 +6,7 @@ use amqp_client::{Message, Overflow, QueueDeclare, Topology};
 use amqp_tests::{Log, Version};
 use tracing::Level;
 
-use super::queue::*;
+use crate::fixtures::queue::*;
 use crate::support::*;
 
 on_each_stage!(

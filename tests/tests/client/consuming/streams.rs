@@ -9,7 +9,7 @@ use amqp_client::codec::ReplyCode;
 use amqp_client::{QueueDeclare, Topology};
 use amqp_tests::proxy::Ending;
 
-use super::queue::*;
+use crate::fixtures::queue::*;
 use crate::support::*;
 
 on_each_stage!(

@@ -12,7 +12,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::time::sleep;
 
-use crate::consuming::queue::{Running, number};
+use crate::fixtures::queue::{Running, number};
 use crate::support::*;
 
 pub(super) const VERSIONS: [Version; 2] = [Version::V4_0, Version::V4_3];

@@ -13,7 +13,7 @@ use tracing::Level;
 
 use super::backlog::Queue::*;
 use super::backlog::*;
-use crate::consuming::queue::{Seen, ack, sorted};
+use crate::fixtures::queue::{Seen, ack, sorted};
 use crate::support::*;
 
 const BACKLOG: u32 = 210;

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use super::backlog::Queue::*;
 use super::backlog::*;
 use super::ordinary::forward_with_count;
-use crate::consuming::queue::{Queue as LiveQueue, Running, Stage, ack, number, sorted};
+use crate::fixtures::queue::{Queue as LiveQueue, Running, Stage, ack, number, sorted};
 use crate::support::*;
 
 // RabbitMQ 3.10 has no delivery limit by default.

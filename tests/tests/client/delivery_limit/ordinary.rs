@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::backlog::Queue::*;
 use super::backlog::*;
-use crate::consuming::queue::{Running, Seen, ack, number, sorted};
+use crate::fixtures::queue::{Running, Seen, ack, number, sorted};
 use crate::support::*;
 
 const RUN: Program = Program::Run {

@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use super::backlog::Queue::*;
 use super::backlog::*;
-use crate::consuming::queue::number;
+use crate::fixtures::queue::number;
 use crate::support::*;
 
 /// A question needs a channel, and one above the user's limit would cost the running calls their acks.

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 
 use super::*;
-use crate::scripted::{accept_requester, connected};
+use crate::fixtures::scripted_server::{accept_requester, connected};
 
 on_each_version!(a_request_that_the_broker_refuses_fails_alone);
 

@@ -5,7 +5,7 @@ use amqp_client::client::{FailureReason, NotSentReason};
 use amqp_client::codec::{ReplyCode, connection};
 
 use super::*;
-use crate::scripted::scripted;
+use crate::fixtures::scripted_server::scripted;
 
 const TEXT: &str = "the account is suspended";
 

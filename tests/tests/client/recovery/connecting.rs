@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::*;
-use crate::scripted::{RPC_DEADLINE, Servers, connected, ready, scripted};
+use crate::fixtures::scripted_server::{RPC_DEADLINE, Servers, connected, ready, scripted};
 
 /// Options whose attempts all fail, and the times of the attempts.
 fn failing() -> (ClientOptions, Arc<Mutex<Vec<Instant>>>) {

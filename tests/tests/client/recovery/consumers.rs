@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
-use crate::scripted::{
+use crate::fixtures::scripted_server::{
     RPC_DEADLINE, Servers, accept_consumer, accept_declare, connected, consume_ok,
     greeting_of_rabbitmq, next_method, scripted,
 };

@@ -10,7 +10,7 @@ use amqp_tests::{Peer, Version};
 use tokio::io::DuplexStream;
 
 use super::*;
-use crate::scripted::{accept_declare, connected, next_declare};
+use crate::fixtures::scripted_server::{accept_declare, connected, next_declare};
 
 on_each_version!(a_server_named_queue_that_is_down_is_not_replaced);
 

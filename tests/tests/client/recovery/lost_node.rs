@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::Level;
 
 use super::*;
-use crate::scripted::{connected, rabbitmq, ready, scripted};
+use crate::fixtures::scripted_server::{connected, rabbitmq, ready, scripted};
 
 enum Answer {
     Ok,

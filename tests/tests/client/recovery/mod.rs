@@ -1,4 +1,5 @@
-//! Recovery: one broken thing breaks nothing else, and heals by itself.
+//! Recovery of connections, channels, consumers and topology: one broken thing breaks nothing else,
+//! and heals by itself. [`each_failure`] follows the table in the documentation of the client.
 
 use std::time::Duration;
 
@@ -18,9 +19,11 @@ mod connections;
 mod consumers;
 mod copies;
 mod costly_messages;
+mod each_failure;
 mod errors;
 mod lost_node;
 mod publishing;
+mod rabbitmq_failures;
 mod races;
 mod refusals;
 mod repairs;

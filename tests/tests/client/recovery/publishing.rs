@@ -9,7 +9,7 @@ use amqp_tests::{Log, Version};
 use tracing::Level;
 
 use super::*;
-use crate::scripted::{connected, consume_ok};
+use crate::fixtures::scripted_server::{connected, consume_ok};
 
 on_each_version!(
     a_direct_reply_is_not_unroutable,

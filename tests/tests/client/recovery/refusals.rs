@@ -49,7 +49,7 @@ async fn a_message_fails_alone_although_its_refusal_names_no_method() {
 /// RabbitMQ names no method when a consumer has timed out.
 #[tokio::test(start_paused = true)]
 async fn a_close_without_a_method_blames_no_publish_of_a_channel_that_consumes() {
-    let (client, mut peer, _servers) = crate::scripted::connected().await;
+    let (client, mut peer, _servers) = crate::fixtures::scripted_server::connected().await;
     let amqp_client::client::State::Ready(connection) = client.state().borrow().clone() else {
         panic!("the client is ready")
     };

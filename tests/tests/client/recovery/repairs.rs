@@ -10,7 +10,9 @@ use tokio::io::DuplexStream;
 use tokio::time::{Instant, sleep};
 
 use super::*;
-use crate::scripted::{RPC_DEADLINE, accept_declare, connected, next_declare, next_method, ready};
+use crate::fixtures::scripted_server::{
+    RPC_DEADLINE, accept_declare, connected, next_declare, next_method, ready,
+};
 
 const NO_EXCHANGE: &str = "NOT_FOUND - no exchange 'x' in vhost '/'";
 const QUEUE_DOWN: &str =

@@ -5,7 +5,7 @@ use amqp_client::codec::MethodId;
 use amqp_client::{Consume, QueueDelete, QueueType};
 
 use super::*;
-use crate::consuming::queue::{Queue, Stage};
+use crate::fixtures::queue::{Queue, Stage};
 
 on_each_stage!(
     an_auto_delete_queue_stays_deleted_until_the_client_consumes_it,

@@ -8,7 +8,7 @@ use amqp_tests::Peer;
 use tokio::io::DuplexStream;
 
 use super::*;
-use crate::scripted::{accept_consumer, connected, next_declare, next_method};
+use crate::fixtures::scripted_server::{accept_consumer, connected, next_declare, next_method};
 
 #[tokio::test]
 async fn a_server_named_queue_has_its_new_name_everywhere() {

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::repairs::serve;
 use super::*;
-use crate::scripted::connected;
+use crate::fixtures::scripted_server::connected;
 
 const NOT_STARTED: &str =
     "NOT_FOUND - home node 'a@b' of durable queue 'log' in vhost '/' is down or inaccessible";

@@ -1,15 +1,17 @@
 //! Secrets that expire, with RabbitMQ's OAuth 2 plugin and a local signing key.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 
 use amqp_client::client::{ClientEvent, ClientOptions};
 use amqp_client::codec::MethodId;
 use amqp_client::{ConnectOptions, Connection, Consume, Error, Message};
 use amqp_tests::Version;
 use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
 
 use super::*;
+use crate::fixtures::scripted_server::scripted;
 
 on_each_version!(tokens_expire_under_load);
 
@@ -171,4 +173,31 @@ async fn a_provider_that_fails_or_panics_is_asked_again() {
     let failures = events.filter(|it| matches!(it, ClientEvent::NotRenewed { .. }));
     assert!(failures.count() >= 3);
     assert_eq!(client.metrics().reconnects, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renewal_that_fails_is_tried_again_before_the_secret_expires() {
+    const LIFETIME: Duration = Duration::from_secs(60);
+    let (options, mut servers) = scripted();
+    let asked = Arc::new(Mutex::new(Vec::new()));
+    let times = asked.clone();
+    let options = options.secret_provider(move || {
+        let mut times = times.lock().unwrap();
+        times.push(Instant::now());
+        let secret = (times.len() == 1).then_some(("token", LIFETIME));
+        std::future::ready(secret.ok_or("no token"))
+    });
+    let _connected = tokio::join!(connect(options), servers.accept());
+    sleep(2 * LIFETIME).await;
+    let asked = asked.lock().unwrap();
+    let expires = asked[0] + LIFETIME;
+    assert!(asked.last() > Some(&expires));
+    // Each delay is at most half of the time that is left, or a quarter of a second. Timers round up.
+    for pair in asked.windows(2).filter(|pair| pair[0] < expires) {
+        let longest = ((expires - pair[0]) / 2).max(Duration::from_millis(250));
+        assert!(
+            pair[1] - pair[0] <= longest + Duration::from_millis(2),
+            "{pair:?}"
+        );
+    }
 }

@@ -11,7 +11,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::scripted::{
+use crate::fixtures::scripted_server::{
     accept_consumer, accept_declare, connected, next_declare, next_method, ready,
 };
 
@@ -382,7 +382,7 @@ async fn truth(broker: &Broker) -> BTreeSet<String> {
 /// A new broker gets exactly the record, so it shows whether the record and the first broker agree.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn calls_can_be_cancelled_at_any_await_and_made_by_thousands_of_tasks() {
-    for seed in 0..crate::load::number("AMQP_CANCEL_SEEDS", 3) {
+    for seed in 0..crate::fixtures::environment::number("AMQP_CANCEL_SEEDS", 3) {
         let (broker, proxy, client) = proxied(Duration::ZERO).await;
         let mut random = StdRng::seed_from_u64(seed);
         let mut tasks = Vec::new();

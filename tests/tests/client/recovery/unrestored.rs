@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::repairs::serve;
 use super::*;
-use crate::scripted::{connected, scripted};
+use crate::fixtures::scripted_server::{connected, scripted};
 
 /// Each item has had its first attempt by then.
 const RESTORATION: Duration = Duration::from_secs(20);
