@@ -9,15 +9,20 @@ use crate::world::World;
 const PROMISES: &[&str] = &[
     // What the protections are for.
     "quorum,ordinary,no-dlx,nothing,fresh,crash,300ms,full-access",
+    "quorum,ordinary,no-dlx,all,fresh,subscription,crash,300ms",
+    "quorum,ordinary,no-dlx,nothing,lost-20,subscription,crash,300ms,full-access",
+    "quorum,limit-5,no-dlx,all,lost-5,subscription,crash",
     "quorum,ordinary,no-dlx,nothing,lost-20,subscription,stop,300ms,full-access",
     "quorum,ordinary,no-dlx,nothing,dead-lettered,listing,often",
     "quorum,ordinary,no-dlx,nothing,fresh,get,outage,full-access",
-    "quorum,limit-2,no-dlx,policy,worker,outage-4-cuts",
+    "quorum,limit-2,no-dlx,policy,outage-4-cuts",
     // What they could easily break.
     "4.3,quorum,ttl,dlx-by-key,all,rejected-3,listing,calm",
     "classic,auto-delete,no-dlx,nothing,fresh,batches,slow-call",
+    "quorum,ordinary,no-dlx,all,lost-3,batches,calm",
     "quorum,expires,no-dlx,nothing,lost-3,subscription,pause",
     "quorum,expires,no-dlx,policy,worker",
+    "quorum,expires,no-dlx,policy,batches,outage-1-cut",
 ];
 
 pub(crate) fn covers(world: World) -> bool {

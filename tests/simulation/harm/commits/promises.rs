@@ -11,6 +11,7 @@ use crate::harm::Harm;
 /// The words of worlds in which a client without some protection fails. The sample has them all.
 pub(super) const EXAMPLES: &[&str] = &[
     "4.3,quorum,direct,all,several,bad-header",
+    "4.3,quorum,direct,all,consume-tx,single,cuts",
     "4.3,quorum,direct,all,consume-tx,single,early-cuts",
     "quorum,full-briefly,direct,passive,consume-tx,single,timeout",
     "4.3,quorum,deleted,by-name,all,consume-tx,single",
