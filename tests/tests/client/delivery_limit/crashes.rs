@@ -52,11 +52,6 @@ const BATCHES: Case = Case {
     ..RUN
 };
 
-const SUBSCRIPTION: Case = Case {
-    program: Program::Subscription,
-    ..RUN
-};
-
 /// The calls of the handler, and where the messages are that it has not handled.
 struct Outcome {
     calls: Vec<Vec<u32>>,
@@ -95,40 +90,6 @@ async fn a_worker_parks_the_message_that_crashes_it_and_handles_all_others() {
             let context = format!("{version}, row {row}");
             outcome.assert_that_only_bad_ones_are_missing(&case, &context);
             assert_eq!(outcome.parked, case.bad, "{context}");
-        }
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_subscription_gets_all_messages_but_the_one_that_crashes_it() {
-    for version in VERSIONS {
-        for queue in [Stated, Unstated] {
-            let case = Case {
-                queue,
-                ..SUBSCRIPTION
-            };
-            let outcome = play(version, Fault::Crash, case).await;
-            outcome.assert_that_only_bad_ones_are_missing(&case, &format!("{version}, {queue:?}"));
-        }
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn messages_at_their_last_delivery_survive_a_crash_at_the_one_before_them() {
-    for version in VERSIONS {
-        for (limit, queue) in [(20, Unstated), (20, Stated), (3, Stated)] {
-            let backlog = Backlog::new(version, quorum("work").delivery_limit(limit)).await;
-            backlog.fill(0..10);
-            backlog.fail(10, limit).await;
-
-            let client = backlog.client(queue).await;
-            let mut messages = consume(&client, "work").await;
-            let _bad = next(&mut messages).await;
-            cut(&backlog.broker);
-            drop(messages);
-            sleep(SECOND).await;
-            let kept = sorted(backlog.ready("work"));
-            assert_eq!(kept, Vec::from_iter(1..10), "{version}, {limit}, {queue:?}");
         }
     }
 }

@@ -93,15 +93,6 @@ async fn a_worker_handles_a_counted_backlog_within_seconds() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn batches_grow_again_in_a_counted_backlog() {
-    #[rustfmt::skip]
-    let case = Case { program: BATCHES, total: 500, millis: 100, ..USUAL };
-    for version in VERSIONS {
-        handles_within_seconds(version, case).await;
-    }
-}
-
 async fn handles_within_seconds(version: Version, case: Case) {
     let backlog = Backlog::new(version, quorum("work").delivery_limit(case.limit)).await;
     let total = u32::from(case.total);

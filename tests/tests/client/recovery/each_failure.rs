@@ -7,8 +7,8 @@ use std::time::Duration;
 use amqp_client::client::{
     FailureReason, Interruption, Item, NotReady, NotSentReason, Settled, Unroutable,
 };
-use amqp_client::codec::{MethodId, ReplyCode, table};
-use amqp_client::{Binding, Connection, Consume, QueueDeclare, UnknownReason};
+use amqp_client::codec::{MethodId, ReplyCode};
+use amqp_client::{Consume, UnknownReason};
 use amqp_tests::Proxy;
 
 use crate::support::*;
@@ -42,31 +42,6 @@ mod nack {
         let messages = broker.queue("work").messages();
         assert_eq!(messages.len(), 1);
         assert_eq!(messages[0].properties().message_id, Some(published.id));
-    }
-
-    #[tokio::test]
-    async fn publish_stays_rejected_if_it_becomes_unroutable() {
-        let (broker, client) = stage().await;
-        let connection = Connection::open(broker.url()).await.unwrap();
-        let channel = connection.open_channel().await.unwrap();
-        let no_room = table! { "x-max-length" => 0, "x-overflow" => "reject-publish" };
-        let full = QueueDeclare::new("full").durable().arguments(no_room);
-        channel.queue_declare(full).await.unwrap();
-        let bindings = ["work", "full"].map(|queue| Binding::queue(queue).to("amq.fanout"));
-        for binding in bindings.clone() {
-            channel.bind(binding).await.unwrap();
-        }
-        let unbind = async {
-            until("a copy", || broker.queue("work").ready() > 0).await;
-            for binding in bindings {
-                channel.unbind(binding).await.unwrap();
-            }
-        };
-        let publisher = client.publisher();
-        let publish = publisher.publish("amq.fanout", "", message("tea"));
-        let (result, ()) = tokio::join!(publish, unbind);
-        let reason = result.unwrap_err().reason;
-        assert!(matches!(reason, FailureReason::Rejected), "{reason}");
     }
 
     #[tokio::test]

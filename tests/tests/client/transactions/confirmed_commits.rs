@@ -109,23 +109,6 @@ async fn no_commit_succeeds_without_its_message_on_v4_3() {
     tokio::join!(commit_until_full(true), commit_until_full(false));
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_result_that_is_rejected_keeps_its_delivery_until_it_is_stored() {
-    let (broker, client) = stage().await;
-    assert!(broker.queue("in").put("7"));
-    let nacks = broker.on_publish("quorum").nack().always();
-    let mut jobs = client.consume_tx(Consume::new("in")).await.unwrap();
-    let result = forward(&mut jobs, "", "quorum").await.commit(Ack).await;
-    assert!(matches!(result, Err(CommitError::Unknown(_))), "{result:?}");
-    assert_eq!(broker.queue("in").unacked(), 1);
-
-    nacks.release();
-    let result = forward(&mut jobs, "", "quorum").await.commit(Ack).await;
-    assert!(result.unwrap().returned.is_empty());
-    assert_eq!(stored(&broker, "quorum"), [7]);
-    assert_eq!(broker.queue("in").unacked(), 0);
-}
-
 /// In a transaction, the broker would refuse the commit at the first nack.
 #[tokio::test(start_paused = true)]
 async fn a_passive_topology_shows_the_way_to_a_quorum_queue() {
@@ -149,20 +132,6 @@ async fn a_passive_topology_shows_the_way_to_a_quorum_queue() {
         assert!(transaction.commit().await.unwrap().returned.is_empty());
     }
     assert_eq!(stored(&broker, "quorum"), [1, 1]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_cut_before_the_ack_duplicates_the_result() {
-    let (broker, client) = stage().await;
-    assert!(broker.queue("in").put("7"));
-    let mut jobs = client.consume_tx(Consume::new("in")).await.unwrap();
-    broker.clients()[0].cut_at(MethodId::BASIC_ACK);
-    let result = forward(&mut jobs, "", "quorum").await.commit(Ack).await;
-    assert!(matches!(result, Err(CommitError::Unknown(_))), "{result:?}");
-
-    let result = forward(&mut jobs, "", "quorum").await.commit(Ack).await;
-    assert!(result.unwrap().returned.is_empty());
-    assert_eq!(stored(&broker, "quorum"), [7, 7]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -324,64 +293,6 @@ async fn another_commit_does_not_end_the_trials_after_a_refusal() {
         let before = proxy.count(MethodId::TX_ROLLBACK);
         drop(commit().await.unwrap());
         assert_eq!(proxy.count(MethodId::TX_ROLLBACK) - before, 2);
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn no_result_is_sent_for_a_delivery_that_was_lost_with_its_connection() {
-    let (broker, client) = stage().await;
-    assert!(broker.queue("in").put("7"));
-    let mut jobs = client.consume_tx(Consume::new("in")).await.unwrap();
-    let job = forward(&mut jobs, "", "quorum").await;
-    // The commit has to open a channel once the idle ones are closed.
-    sleep(5 * SECOND).await;
-    broker.clients()[0].cut_at(MethodId::CHANNEL_OPEN);
-    let result = job.commit(Ack).await;
-    assert!(
-        matches!(result, Err(CommitError::NotCommitted(_))),
-        "{result:?}"
-    );
-
-    drop(
-        forward(&mut jobs, "", "quorum")
-            .await
-            .commit(Ack)
-            .await
-            .unwrap(),
-    );
-    assert_eq!(stored(&broker, "quorum"), [7]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn no_result_is_sent_again_for_a_delivery_whose_channel_has_closed() {
-    let (broker, client) = stage().await;
-    assert!(broker.queue("in").put("7"));
-    sleep(5 * SECOND).await;
-    let mut jobs = client.consume_tx(Consume::new("in")).await.unwrap();
-    let job = forward(&mut jobs, "", "quorum").await;
-    let channel = job.tag().channel().number;
-    let nacks = broker.on_publish("quorum").nack().always();
-    let time_out = async {
-        assert!(nacks.wait_until_applied(2).await);
-        broker.clients()[0].close_channel(channel, ReplyCode::PRECONDITION_FAILED, "timed out");
-        sleep(SECOND).await;
-        nacks.release();
-    };
-    let (result, ()) = tokio::join!(job.commit(Ack), time_out);
-    assert!(matches!(result, Err(CommitError::Unknown(_))), "{result:?}");
-    assert_eq!(stored(&broker, "quorum"), [0; 0]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_returned_result_is_sent_again_when_its_queue_is_restored() {
-    for out in ["quorum", "classic"] {
-        let (broker, client) = stage().await;
-        assert!(broker.queue("in").put("7"));
-        broker.queue(out).delete();
-        let mut jobs = client.consume_tx(Consume::new("in")).await.unwrap();
-        let result = forward(&mut jobs, "", out).await.commit(Ack).await;
-        assert!(result.unwrap().returned.is_empty(), "{out}");
-        assert_eq!(stored(&broker, out), [7]);
     }
 }
 

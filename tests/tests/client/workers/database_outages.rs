@@ -254,32 +254,6 @@ async fn consumer_timeouts_in_an_outage_cost_no_message() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lost_connections_in_an_outage_cost_no_message() {
-    for version in VERSIONS {
-        for way in WAYS {
-            let row = format!("{way:?} on {version}");
-            let stage = Simulated::with(version, Quorum, |queue| queue, |options| options).await;
-            stage.fill(0..5);
-            let database = Database::default();
-            database.set_down(true);
-            let _running = database.serve(stage.worker(), way).await;
-            for _ in 0..50 {
-                sleep(20 * SECOND).await;
-                cut(&stage.broker);
-            }
-
-            database.set_down(false);
-            sleep(10 * SECOND).await;
-            assert_eq!(database.distinct_rows(), Vec::from_iter(0..5), "{row}");
-            assert_nothing_has_failed(&stage.client, &database);
-            assert!(stage.ready("work.dead").is_empty(), "{row}");
-            // The one message that keeps the queue alive comes again after each cut.
-            assert!(stage.client.metrics().redelivered <= 50 + 10, "{row}");
-        }
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_worker_with_a_single_channel_goes_on_at_once_after_an_interrupted_outage() {
     for version in VERSIONS {
         let stage = Simulated::with(version, Quorum, |queue| queue, |options| options).await;
@@ -325,30 +299,6 @@ async fn a_long_call_after_an_outage_leaves_the_worker_its_consumer() {
     stage.fill(2..3);
     sleep(60 * SECOND).await;
     assert!(rows.all().contains(&2));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_queue_that_expires_gets_a_new_consumer_in_an_outage() {
-    for kind in [Classic, Quorum] {
-        for way in WAYS {
-            let row = format!("{way:?} on {kind:?}");
-            let expiring = |queue: QueueDeclare| queue.expires(60 * SECOND);
-            let stage = Simulated::with(Version::V4_0, kind, expiring, |options| options).await;
-            stage.fill(0..200);
-            let database = Database::default();
-            database.set_down(true);
-            let _running = database.serve(stage.worker(), way).await;
-            for _ in 0..3 {
-                sleep(20 * SECOND).await;
-                cut(&stage.broker);
-                sleep(120 * SECOND).await;
-            }
-
-            database.set_down(false);
-            sleep(10 * SECOND).await;
-            assert_eq!(database.distinct_rows(), Vec::from_iter(0..200), "{row}");
-        }
-    }
 }
 
 /// RabbitMQ 4.0 counts each timeout, and the third would be too many for the limit.

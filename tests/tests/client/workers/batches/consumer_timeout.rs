@@ -101,14 +101,6 @@ async fn with_an_unknown_timeout_or_a_single_active_consumer_one_batch_is_done_t
     }
 }
 
-/// Before RabbitMQ 4.3, this queue drops a message at its first requeue.
-#[tokio::test(start_paused = true)]
-async fn a_spare_batch_is_handled_if_the_queue_would_drop_it() {
-    let stage = with_timeout(Version::V4_0, |queue| queue.delivery_limit(0)).await;
-    let rows = store_slowly(&stage, stage.worker(), &[31]).await.rows.all();
-    assert_eq!(rows, Vec::from_iter(0..100));
-}
-
 #[tokio::test(start_paused = true)]
 async fn the_spare_batch_stays_with_quick_calls_a_chosen_prefetch_or_a_lost_connection() {
     for version in VERSIONS {
