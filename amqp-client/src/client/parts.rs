@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 
 use tokio::sync::watch;
 
-use super::consume::client_handles::ConsumeState;
+use super::consume::client_context::ConsumeState;
 use super::consume::subscription_state::registry::Feeds;
 use super::ids::Ids;
 use super::metrics::recorder::Recorder;

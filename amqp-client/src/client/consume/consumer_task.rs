@@ -1,9 +1,9 @@
 //! The task that starts, replaces and ends the consumers of a subscription, whether or not the
 //! application polls. That task is their only *owner*.
 
-mod detect_queue_kind;
 mod exclusive_ignored;
 mod replace_consumer;
+mod type_and_single_active;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use self::replace_consumer::Step;
-use super::client_handles::ConsumeState;
+use super::client_context::ConsumeState;
 use super::delivery_limit::DeliveryLimit;
 use super::end_consumer;
 use super::prefetch::replacement_plan::{self, Reason};

@@ -15,7 +15,7 @@ use amqp_codec::{ReplyCode, ShortStr};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::client_handles::ConsumeState;
+use super::client_context::ConsumeState;
 use super::delivery_limit::{GiveBack, Occasion, Returning};
 use super::prefetch::unacked::Window;
 use super::safe_requeue;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use amqp_codec::{MethodId, ShortStr};
 
-use super::client_handles::ConsumeState;
+use super::client_context::ConsumeState;
 use super::delivery::{Delivery, Received};
 use super::delivery_limit::{DeliveryLimit, GiveBack, Occasion};
 use super::stream::IsStream;

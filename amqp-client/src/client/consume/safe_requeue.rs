@@ -15,7 +15,7 @@ use amqp_codec::{MethodId, ShortStr};
 use tokio::time::timeout;
 
 use self::temporary_exchange::TemporaryExchange;
-use super::client_handles::ConsumeState;
+use super::client_context::ConsumeState;
 use super::delivery_limit::{DeliveryLimit, GiveBack, Occasion};
 use super::subscription_state::{Source, Unsaved};
 use crate::api::{ConfirmChannel, Consumer};

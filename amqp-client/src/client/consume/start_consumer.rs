@@ -6,7 +6,7 @@ use amqp_codec::MethodId;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::client_handles::ConsumeState;
+use super::client_context::ConsumeState;
 use super::subscription_state::Inlet;
 use super::tx::committer::Committer;
 use super::who_acks::Acks;

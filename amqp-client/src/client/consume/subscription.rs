@@ -10,7 +10,7 @@ use amqp_codec::ShortStr;
 use futures_core::Stream;
 use tokio::time::timeout;
 
-use super::client_handles::ConsumeState;
+use super::client_context::ConsumeState;
 use super::consumer_task;
 use super::delivery::Delivery;
 use super::prefetch::PrefetchEvent;

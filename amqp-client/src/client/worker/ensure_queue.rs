@@ -10,7 +10,7 @@ use crate::api::Consume;
 use crate::boxed::SyncBoxed;
 use crate::client::backoff::Backoff;
 use crate::client::broker_errors::{ErrorClass, is_refusal};
-use crate::client::consume::client_handles::ConsumeState;
+use crate::client::consume::client_context::ConsumeState;
 use crate::client::consume::stream::{self, IsStream};
 use crate::client::event::NotDeclared;
 use crate::client::session::pool::Pool;

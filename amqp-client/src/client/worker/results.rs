@@ -1,9 +1,9 @@
 //! Publishes the messages that a handler returns, before their delivery is acked.
 //!
 //! Most calls have one result, which is confirmed at the first attempt, without a timer or an
-//! allocation. All others go on in [`unconfirmed`]. The handler's time limit and attempts do not count.
+//! allocation. All others go on in [`retry_until_confirmed`]. The handler's time limit and attempts do not count.
 
-mod unconfirmed;
+mod retry_until_confirmed;
 
 use std::future::ready;
 use std::iter::once;
@@ -11,7 +11,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
 
-use self::unconfirmed::{Wait, Waiters};
+use self::retry_until_confirmed::{Wait, Waiters};
 use super::handlers::error::{Blame, Failed};
 use super::retries::attempt_loop::Completion;
 use super::retries::retry_or_park::Failures;

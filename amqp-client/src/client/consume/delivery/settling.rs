@@ -10,7 +10,7 @@ use tracing::Span;
 use super::fail_span::{fail_process_span, fail_span};
 use super::settle_state::{Fate, Progress, Settled, Verdict};
 use crate::api;
-use crate::client::consume::client_handles::ConsumeState;
+use crate::client::consume::client_context::ConsumeState;
 use crate::client::consume::delivery_limit::DeliveryLimit;
 use crate::client::consume::delivery_limit::isolate_poison::Treatment;
 use crate::client::consume::delivery_limit::republished_copy;

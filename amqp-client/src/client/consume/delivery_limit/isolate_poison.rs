@@ -1,4 +1,5 @@
-//! Keeps good messages away from the delivery limit of their queue, as a pure state machine.
+//! The *guard* keeps good messages away from the delivery limit of their queue. It is a pure state
+//! machine.
 //!
 //! A lost connection or a crash counts against every prefetched message, read or not. If that
 //! happens again and again, the queue drops them all. So while messages that have failed are at the

@@ -6,7 +6,7 @@ use amqp_codec::ShortStr;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use crate::client::consume::client_handles::ConsumeState;
+use crate::client::consume::client_context::ConsumeState;
 use crate::client::consume::delivery_limit::DeliveryLimit;
 use crate::client::consume::delivery_limit::republished_copy::{self, SavedCopy};
 use crate::client::session::connections::Route;

@@ -10,12 +10,12 @@ use std::time::{Duration, SystemTime};
 use amqp_codec::ReplyCode;
 use tokio::time::{Instant, sleep};
 
+use super::detect_and_peek::{self, ask_type, is_no_stream};
 use super::is_stream::IsStream;
 use super::position::{Mark, Start, Track};
-use super::probe::{self, ask_type, is_no_stream};
 use crate::api::{Consume, Consumer};
 use crate::client::broker_errors::ErrorClass;
-use crate::client::consume::client_handles::ConsumeState;
+use crate::client::consume::client_context::ConsumeState;
 use crate::client::consume::prefetch::PrefetchEvent;
 use crate::client::consume::start_consumer::{open, open_beside};
 use crate::client::consume::subscription_state::lifecycle::Trigger;
@@ -83,9 +83,9 @@ impl Bookmark {
         let since = (Instant::now(), SystemTime::now());
         let mut start: Option<Start> = Start::of(offset);
         if let Some(named) = named {
-            let pinned: StreamOffset = probe::pin(shared, pool, queue, named).await?;
+            let pinned: StreamOffset = detect_and_peek::pin(shared, pool, queue, named).await?;
             start = (pinned != StreamOffset::Last).then_some(Start::At(pinned));
-            first = probe::at(pool, first, pinned);
+            first = detect_and_peek::at(pool, first, pinned);
         }
         let track = Track::default();
         let inlet: Inlet = open(shared, pool, &first, feed.acks).await?;
@@ -177,7 +177,7 @@ impl Bookmark {
             0 => consume.clone().prefetch(u16::MAX),
             _ => consume.clone(),
         };
-        let at = |offset: StreamOffset| probe::at(&self.pool, limited.clone(), offset);
+        let at = |offset: StreamOffset| detect_and_peek::at(&self.pool, limited.clone(), offset);
         let opened = match self.offset() {
             Start::At(offset) => self.open(&at(offset)).await,
             Start::Before(_)
@@ -362,10 +362,10 @@ impl Bookmark {
             return None;
         }
         let queue = self.feed.queue();
-        let probe = probe::probe(&self.shared, &self.pool, queue, StreamOffset::First);
+        let probe = detect_and_peek::probe(&self.shared, &self.pool, queue, StreamOffset::First);
         let probe: Option<Inlet> = probe.await.ok()?;
         self.set_type(probe.as_ref().map_or(IsStream::No, |_| IsStream::Yes));
-        probe::message_of(&self.shared, &probe?).await
+        detect_and_peek::message_of(&self.shared, &probe?).await
     }
 
     fn start_over(&mut self) -> Replaced {

@@ -8,7 +8,7 @@ use tracing::Instrument;
 
 use super::entry::{Entry, FailedMessage, Owner, Settler};
 use crate::client::consume::delivery::Delivery;
-use crate::client::worker::handlers::in_progress::Permit;
+use crate::client::worker::handlers::permits::Permit;
 use crate::client::worker::retries::attempt_loop::{process, take_over};
 use crate::client::worker::retries::retry_or_park::Failures;
 

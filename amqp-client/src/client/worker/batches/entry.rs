@@ -8,7 +8,7 @@ use tracing::Span;
 
 use crate::client::consume::delivery::Delivery;
 use crate::client::worker::handlers::error::Failed;
-use crate::client::worker::handlers::in_progress::Permit;
+use crate::client::worker::handlers::permits::Permit;
 use crate::client::worker::retries::attempt_loop::succeed;
 use crate::client::worker::retries::retry_or_park::Failures;
 

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use tracing::Instrument;
 
 use super::calls::Calls;
-use super::in_progress::InProgress;
+use super::permits::InProgress;
 use super::stop::{Running, StopSignal};
 use super::task_pool::{SWEEP_INTERVAL, Start, Tasks};
 use super::waiting_retries::RetryScheduler;
@@ -17,7 +17,7 @@ use crate::api::Consume;
 use crate::client::consume::reader::Reader;
 use crate::client::consume::subscription::Subscription;
 use crate::client::consume::who_acks::Acks;
-use crate::client::worker::client_handles::WorkerState;
+use crate::client::worker::client_context::WorkerState;
 use crate::error::Error;
 
 /// The options that a worker and a server have in common.

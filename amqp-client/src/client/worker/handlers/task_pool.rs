@@ -12,7 +12,7 @@ use std::time::Duration;
 use slab::Slab;
 use tokio::task::{AbortHandle, JoinSet};
 
-use super::in_progress::Permit;
+use super::permits::Permit;
 use crate::client::consume::delivery::Delivery;
 use crate::mutex::Mutex;
 
@@ -151,7 +151,7 @@ mod tests {
     use tokio::task::yield_now;
 
     use super::*;
-    use crate::client::worker::handlers::in_progress::InProgress;
+    use crate::client::worker::handlers::permits::InProgress;
     use crate::message::Message;
 
     /// Reports the body of its delivery when it is dropped.

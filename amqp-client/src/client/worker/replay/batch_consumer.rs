@@ -12,7 +12,7 @@ use amqp_codec::ShortStr;
 use tokio::time::timeout;
 
 use crate::api::{Channel, Consume, Consumer, Delivery};
-use crate::client::consume::client_handles::ConsumeState;
+use crate::client::consume::client_context::ConsumeState;
 use crate::client::session::pool::Pool;
 use crate::declare::QueueType;
 use crate::error::Error;

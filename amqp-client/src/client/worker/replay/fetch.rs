@@ -1,8 +1,8 @@
 //! Fetches the messages of a replay, many with each round trip.
 //!
-//! Gets leave the other consumers of a queue alone, and never ask for too many. Only where they are
-//! slow do [consumers](super::batch_consumer) take over. Nothing tells the size of a message before
-//! it comes, so the sizes of the last ones decide how many are under way.
+//! A basic.get leaves the other consumers of a queue alone, and never asks for too many messages.
+//! So [consumers](super::batch_consumer) take over only where basic.get is slow. Nothing tells the
+//! size of a message before it comes, so the sizes of the last ones decide how many are under way.
 
 use std::collections::VecDeque;
 use std::future::ready;

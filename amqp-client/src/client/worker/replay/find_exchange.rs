@@ -1,4 +1,4 @@
-//! Finds out how the user may publish the copies of a replay.
+//! Declares or finds the exchange through which a replayed message keeps its routing keys.
 
 use std::sync::Arc;
 

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::ROUND_BYTES;
 use super::fetch::Fetcher;
 use crate::api::{self, Acker};
-use crate::client::consume::client_handles::ConsumeState;
+use crate::client::consume::client_context::ConsumeState;
 use crate::client::consume::delivery_limit::republished_copy::SavedCopy;
 use crate::client::consume::delivery_limit::{DeliveryLimit, GiveBack, Occasion, Returning};
 use crate::client::consume::safe_requeue::temporary_exchange::TemporaryExchange;

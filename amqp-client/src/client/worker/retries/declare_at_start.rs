@@ -9,7 +9,7 @@ use super::retry_or_park::Failures;
 use super::retry_queues::{FailureQueues, Schedule};
 use crate::api::Consume;
 use crate::boxed::Boxed;
-use crate::client::consume::client_handles::ConsumeState;
+use crate::client::consume::client_context::ConsumeState;
 use crate::client::consume::stream::IsStream;
 use crate::client::worker::ensure_queue::SILENT_QUEUE_WAIT;
 use crate::error::Error;

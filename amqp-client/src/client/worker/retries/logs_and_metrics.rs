@@ -6,7 +6,7 @@ use std::time::Duration;
 use amqp_codec::ShortStr;
 use tracing::field::debug;
 
-use crate::client::consume::client_handles::ConsumeState;
+use crate::client::consume::client_context::ConsumeState;
 use crate::client::consume::delivery::{Delivery, Verdict};
 use crate::client::event::ClientEvent;
 use crate::client::publish::failure::FailureReason;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use amqp_codec::ShortStr;
 
-use crate::client::consume::client_handles::ConsumeState;
+use crate::client::consume::client_context::ConsumeState;
 use crate::client::topology::description::safe_queues::keeping_failed_messages;
 use crate::client::topology::description::{Role, Topology};
 use crate::client::topology::facts::QueueFacts;

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 use super::logs_and_metrics::Outcome;
 use super::parked_queue;
 use super::retry_queues::retry_queue;
-use crate::client::consume::client_handles::ConsumeState;
+use crate::client::consume::client_context::ConsumeState;
 use crate::client::consume::delivery::Delivery;
 use crate::client::publish::failure::{FailureReason, PublishFailure};
 use crate::client::publish::publisher::Publisher;

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use amqp_codec::{MethodId, ShortStr};
 
 use crate::client::broker_errors::{ErrorClass, is_refusal};
-use crate::client::consume::client_handles::ConsumeState;
+use crate::client::consume::client_context::ConsumeState;
 use crate::client::session::connections::Route;
 use crate::client::session::pool::Pool;
 use crate::client::topology::description::Topology;

@@ -18,7 +18,7 @@ use crate::client::consume::delivery::Delivery;
 use crate::client::metrics::snapshot::Failure;
 use crate::client::publish::failure::{FailureReason, PublishFailure};
 use crate::client::publish::publisher::Publisher;
-use crate::client::worker::client_handles::WorkerState;
+use crate::client::worker::client_context::WorkerState;
 use crate::client::worker::handlers::error::{Blame, Failed, excerpt};
 use crate::client::worker::handlers::outage::Outage;
 use crate::client::worker::handlers::stop::StopSignal;

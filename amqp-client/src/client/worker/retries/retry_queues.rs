@@ -20,7 +20,7 @@ use amqp_codec::ShortStr;
 
 use super::parked_queue::ParkedQueue;
 use super::retry_exchanges;
-use crate::client::consume::client_handles::ConsumeState;
+use crate::client::consume::client_context::ConsumeState;
 use crate::client::consume::stream::IsStream;
 use crate::client::event::NotDeclared;
 use crate::client::topology::description::safe_queues::{dead_lettering_to, keeping_dead_letters};

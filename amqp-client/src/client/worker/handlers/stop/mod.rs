@@ -12,8 +12,8 @@
 //! back first.
 
 mod during_start;
+mod notice_in_time;
 mod signal;
-mod wait_for_poll;
 
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use tokio::task::JoinHandle;
 pub(in crate::client) use self::during_start::start_unless_stopped;
 use self::signal::Phase;
 pub(in crate::client) use self::signal::StopSignal;
-use super::in_progress::InProgress;
+use super::permits::InProgress;
 use super::task_pool::Tasks;
 use crate::client::consume::subscription::Subscription;
 use crate::error::Error;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use super::wait_for_poll::Wakes;
+use super::notice_in_time::Wakes;
 use crate::client::session::connections::Connections;
 use crate::client::session::watched::Watched;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::health_problems::Problems;
-use crate::client::consume::client_handles::ConsumeState;
+use crate::client::consume::client_context::ConsumeState;
 use crate::client::publish::publisher::Publisher;
 use crate::client::session::connections::Handle;
 

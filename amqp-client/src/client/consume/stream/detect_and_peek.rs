@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::is_stream::IsStream;
 use super::position::Mark;
 use crate::api::Consume;
-use crate::client::consume::client_handles::ConsumeState;
+use crate::client::consume::client_context::ConsumeState;
 use crate::client::consume::start_consumer::open;
 use crate::client::consume::subscription_state::Inlet;
 use crate::client::consume::who_acks::Acks;
