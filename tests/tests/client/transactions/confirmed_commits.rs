@@ -365,6 +365,18 @@ async fn a_transaction_that_is_stored_in_part_is_unknown() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_cut_between_the_confirm_and_the_ack_leaves_the_commit_unknown() {
+    let (broker, client) = stage().await;
+    assert!(broker.queue("in").put("7"));
+    let mut jobs = client.consume_tx(Consume::new("in")).await.unwrap();
+    let job = forward(&mut jobs, "", "quorum").await;
+    broker.clients()[0].cut_at(MethodId::TX_COMMIT_OK);
+    let result = job.commit(Ack).await;
+    assert!(matches!(result, Err(CommitError::Unknown(_))), "{result:?}");
+    assert_eq!(stored(&broker, "quorum"), [7]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_exchange_that_vanishes_during_a_commit_leaves_it_unknown() {
     let (broker, client) = stage().await;
     drop(begin(&client, &["both"; 2]).await.commit().await.unwrap());
