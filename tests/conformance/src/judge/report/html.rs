@@ -1,6 +1,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::{CheckResult, Report, failure};
 use crate::judge::verdict::Verdict;
@@ -25,7 +25,7 @@ pub fn matrix(reports: &[Report]) -> String {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width";
                 title { "AMQP 0-9-1 conformance" }
-                style { (PreEscaped(STYLE)) }
+                style { (Html::from_already_escaped_const(STYLE)) }
             }
             body {
                 main {
@@ -69,7 +69,7 @@ pre { white-space: pre-wrap; overflow-wrap: anywhere; font-size: 12px; }
 ";
 
 /// A line for each broker or client.
-fn brokers(reports: &[Report]) -> Markup {
+fn brokers(reports: &[Report]) -> Html {
     let client = reports.first().filter(|it| it.is_of_client());
     let heading = |verdict: Verdict| client.map_or(verdict.to_string(), |it| it.heading(verdict));
     html! {
@@ -91,7 +91,7 @@ fn brokers(reports: &[Report]) -> Markup {
 }
 
 /// The checks in which the runs differ, with what each has found.
-fn differences(reports: &[Report], columns: &[Column<'_>], groups: &[(&str, Vec<&str>)]) -> Markup {
+fn differences(reports: &[Report], columns: &[Column<'_>], groups: &[(&str, Vec<&str>)]) -> Html {
     let all: Vec<&str> = groups
         .iter()
         .flat_map(|(_, names)| names)
@@ -148,7 +148,7 @@ fn findings<'a>(results: &[&'a CheckResult]) -> BTreeSet<&'a str> {
     results.iter().filter_map(finding).collect()
 }
 
-fn legend(reports: &[Report]) -> Markup {
+fn legend(reports: &[Report]) -> Html {
     let heading = |verdict: Verdict| {
         reports
             .first()
@@ -191,7 +191,7 @@ fn meaning(verdict: Verdict) -> &'static str {
     }
 }
 
-fn heads(reports: &[Report]) -> Markup {
+fn heads(reports: &[Report]) -> Html {
     html! {
         thead { tr {
             th { "check" }
@@ -201,7 +201,7 @@ fn heads(reports: &[Report]) -> Markup {
 }
 
 /// Checks by brokers.
-fn checks(reports: &[Report], columns: &[Column<'_>], groups: &[(&str, Vec<&str>)]) -> Markup {
+fn checks(reports: &[Report], columns: &[Column<'_>], groups: &[(&str, Vec<&str>)]) -> Html {
     html! {
         table {
             (heads(reports))
@@ -246,7 +246,7 @@ fn worst<'a>(column: &Column<'a>, check: &str) -> Option<&'a CheckResult> {
         .max_by_key(|result| result.verdict)
 }
 
-fn cell(column: usize, result: Option<&CheckResult>) -> Markup {
+fn cell(column: usize, result: Option<&CheckResult>) -> Html {
     html! {
         @match result {
             None => td {},
@@ -255,7 +255,7 @@ fn cell(column: usize, result: Option<&CheckResult>) -> Markup {
     }
 }
 
-fn link(column: usize, result: &CheckResult) -> Markup {
+fn link(column: usize, result: &CheckResult) -> Html {
     html! {
         a href=(format!("#{}", anchor(column, &result.check))) title=(result.summary()) { (result.word()) }
     }
@@ -267,7 +267,7 @@ fn details(
     check: &str,
     results: &[&CheckResult],
     differs: bool,
-) -> Markup {
+) -> Html {
     html! {
         section id=(anchor(column, check)) {
             // A browser stays where it is for an anchor that does not exist, and goes to the top for `#`.
