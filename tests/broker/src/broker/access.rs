@@ -187,10 +187,18 @@ impl Access {
         if name.is_empty() {
             name.push_str(default_exchange);
         }
-        if pattern.test(name.as_bytes()) == Verdict::Match {
-            return Ok(());
-        }
         let user = &self.0.user;
+        match pattern.test(name.as_bytes()) {
+            Verdict::Match => return Ok(()),
+            Verdict::NoMatch => {}
+            Verdict::Undecided | Verdict::TooSlow => {
+                tracing::warn!(
+                    ?user,
+                    ?name,
+                    "it takes too long to match the {right} permission, so access is refused"
+                );
+            }
+        }
         let text = format!(
             "{right} access to {kind} '{name}' in vhost '{host}' refused for user '{user}'"
         );

@@ -32,10 +32,11 @@ impl Definitions {
 
         for (host, name) in names {
             let policies = by_host.get(host).map_or(&[][..], Vec::as_slice);
-            let work = Work::Match {
-                patterns: policies.len(),
-            };
             for (policy, pattern) in policies {
+                let work = Work::Match {
+                    patterns: policies.len(),
+                    bytes: policy.pattern.len(),
+                };
                 let verdict = self.budget.spend(work, || pattern.test(name.as_bytes()));
                 if let Err(OutOfTime) | Ok(Verdict::TooSlow) = verdict {
                     return Err(too_slow(policy));

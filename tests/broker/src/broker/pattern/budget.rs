@@ -6,8 +6,10 @@
 use std::time::{Duration, Instant};
 
 /// The time that even the smallest definitions have.
-const TIME_MIN: Duration = Duration::from_secs(5);
+const TIME_MIN: Duration = Duration::from_secs(20);
 const TIME_MAX: Duration = Duration::from_mins(5);
+/// One piece of work counts for no more than this, because the process may have been paused.
+const CHARGE_MAX: Duration = Duration::from_secs(5);
 
 /// Each piece of work adds far more time than it usually takes, even in a debug build. So large
 /// definitions load on a busy machine, and slow patterns are refused early.
@@ -16,9 +18,10 @@ pub(crate) enum Work {
     Compile {
         bytes: usize,
     },
-    /// One of the matches for a name, which meets so many `patterns`.
+    /// One of the matches for a name, which meets so many `patterns`. This one has so many `bytes`.
     Match {
         patterns: usize,
+        bytes: usize,
     },
 }
 
@@ -58,7 +61,7 @@ impl Budget {
 
     pub(super) fn charge(&mut self, work: Work, time: Duration) -> Result<(), OutOfTime> {
         self.allowed = TIME_MAX.min(self.allowed + work.allowance());
-        self.spent += time;
+        self.spent += time.min(CHARGE_MAX);
         match self.spent < self.allowed {
             true => Ok(()),
             false => Err(OutOfTime),
@@ -70,8 +73,8 @@ impl Work {
     fn allowance(self) -> Duration {
         let microseconds = match self {
             Self::Compile { bytes } => 1000 + bytes,
-            // The matches share a millisecond for their name, which a long list of names needs.
-            Self::Match { patterns } => 20 + 1000 / patterns.max(1),
+            // The matches share a millisecond for their name, in case one of them backtracks.
+            Self::Match { patterns, bytes } => 20 + bytes + 1000 / patterns.max(1),
         };
         Duration::from_micros(microseconds as u64)
     }

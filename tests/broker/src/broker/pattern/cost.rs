@@ -6,6 +6,8 @@
 
 use pcre2::bytes::Regex;
 
+use super::longest_path;
+
 /// The limit of RabbitMQ 4.3 on the steps from one position in the name.
 pub(super) const STEPS_MAX: usize = 50_000;
 /// The length of the longest name, in bytes.
@@ -40,29 +42,13 @@ fn is_anchored(source: &str) -> bool {
         && (!source.contains('|') || Regex::new(&format!("(?(DEFINE){source})")).is_ok())
 }
 
-/// Literal text does not count: it uses up the name, so that a step cannot pass much of it.
+/// A comment can hold any character, so the size of the program then stands in for the count.
 fn operations_in_step(source: &str) -> usize {
-    let operators = match may_copy_group(source) {
+    let ends_line = |letter: char| letter.is_control() || !letter.is_ascii();
+    match source.contains("(?#") || source.contains('#') && source.contains(ends_line) {
         true => program_size(source, &[512, 2 << 10, 8 << 10, 32 << 10]),
-        false => {
-            let operators = source.matches(['\\', '^', '$', '|', '(', '?', '*', '{']);
-            operators.count() - source.matches(r"\.").count()
-        }
-    };
-
-    // A repeated class looks up each of its Unicode properties for each character of the name.
-    let properties = match source.contains("(*U") {
-        true => source.matches(['\\', '[']).count(),
-        false => source.matches(r"\p").count() + source.matches(r"\P").count(),
-    };
-    operators + properties * NAME_MAX / 2
-}
-
-/// Whether a count may follow a group. White space or `\E` can stand between the two.
-fn may_copy_group(source: &str) -> bool {
-    source.as_bytes().array_windows().any(|&[before, byte]| {
-        byte == b'{' && (matches!(before, b')' | b'E') || !before.is_ascii_graphic())
-    })
+        false => longest_path::operations(source),
+    }
 }
 
 /// The first of these sizes that the program fits in. PCRE2 copies a group for each repetition, and

@@ -4,6 +4,7 @@
 
 mod budget;
 mod cost;
+mod longest_path;
 mod syntax;
 #[cfg(test)]
 mod tests;

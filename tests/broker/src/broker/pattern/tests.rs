@@ -94,18 +94,44 @@ fn a_pattern_with_long_steps_gets_fewer() {
         (r"a\.".repeat(5000), 50_000),
         (format!("{boundaries}$"), 1600),
         (format!("^(a|b){boundaries}"), 50_000),
-        (format!("^a|{}", r"\B".repeat(998)), 1600),
-        // These compile to between 512 bytes and 2 KiB.
-        (r"(?:\B){100}".to_owned(), 781),
-        (r"(?x)(?:\B) {100}".to_owned(), 781),
-        (r"(?:\B)\E{100}".to_owned(), 781),
+        (format!("^a|{boundaries}$"), 1600),
+        // Only the longest alternative counts.
+        (format!("a|(b|{}|c)$|d", r"\B".repeat(998)), 1600),
+        (format!(r"(a|b){}[|(]\|\Q|\E\c|$", r"\B".repeat(998)), 1600),
+        (format!("[]|[:alpha:]|]{boundaries}$"), 1600),
+        // Each copy has the group, its `?` and the boundary. The count is one more.
+        (r"(?:\B){2,333}".to_owned(), 1600),
+        (r"(?:\B)\E{333}".to_owned(), 1600),
+        (r"(?x:(?:\B) {332})$".to_owned(), 1600),
         (r"(a)[0-9]{100}".to_owned(), 50_000),
-        // A property counts for 127.5 operations.
-        (r"[\pL\PN]".to_owned(), 1_600_000 / 257),
-        (r"(*UCP)[\w]".to_owned(), 1_600_000 / 258),
+        // The fifth set of a class counts for 128 operations.
+        (r"[\pL\PN\w[:^digit:]]".to_owned(), 50_000),
+        (r"[\pL\PN\w[:^digit:]\s]".to_owned(), 12_500),
+        // These have comments, and compile to between 512 bytes and 2 KiB.
+        (r"(?:\B)(?#|){100}".to_owned(), 781),
+        ("(?x)(?:\\B)#|\n{100}".to_owned(), 781),
         ("a(*SKIP:b)".to_owned(), 223),
     ] {
         assert_eq!(cost::steps(&pattern), expected, "{pattern:.40}");
+    }
+}
+
+#[test]
+fn a_long_list_or_a_unicode_class_keeps_its_verdict() {
+    let last = format!("{}.name-999", "service.".repeat(10));
+    let list = |before: &str, after: &str| {
+        let names = (0..1000).map(|number| format!("{before}name-{number}{after}"));
+        Vec::from_iter(names).join("|")
+    };
+    for (pattern, name) in [
+        (list("^", "$"), "name-999"),
+        (list("(^", "$)"), "name-999"),
+        (list(".*", "$"), "a.name-999"),
+        (format!(".*({})$", list("", "")), "a.name-999"),
+        (r".*[\p{L}\p{N}_]+.*\.dlq$|999".to_owned(), &last),
+        (r".*(.*\.){2}dlq$|999".to_owned(), &last),
+    ] {
+        assert_eq!(verdict(&pattern, name), Verdict::Match, "{pattern:.40}");
     }
 }
 
@@ -117,13 +143,16 @@ fn a_text_that_is_too_long_for_a_name_is_undecided() {
 
 #[test]
 fn the_budget_grows_with_the_work_up_to_five_minutes() {
-    let of_many = Work::Match { patterns: 10_000 };
+    let of = |patterns, bytes| Work::Match { patterns, bytes };
     // The work, the microseconds that each piece takes, and how many pieces succeed.
     for (work, microseconds, expected) in [
-        (of_many, 1_000_000, 5),
-        (of_many, 1020, 4999),
-        (Work::Match { patterns: 1 }, 1000, 299_999),
-        (Work::Compile { bytes: 9000 }, 20_000, 499),
+        (of(10_000, 0), 1_000_000, 20),
+        // A pause of an hour counts for five seconds.
+        (of(10_000, 0), 3_600_000_000, 4),
+        (of(10_000, 0), 1020, 19_999),
+        (of(10_000, 500), 1020, 39_999),
+        (of(1, 0), 1000, 299_999),
+        (Work::Compile { bytes: 9000 }, 20_000, 1999),
     ] {
         let mut budget = Budget::default();
         let time = Duration::from_micros(microseconds);
