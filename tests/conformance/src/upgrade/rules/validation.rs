@@ -182,8 +182,14 @@ pub(crate) fn argument_as_key(key: &str) -> Option<ArgumentAsKey> {
     if ARGUMENTS_ONLY.contains(&name) {
         return Some(ArgumentAsKey::Argument(format!("x-{name}")));
     }
-    let is_key = name != key && Series::V4_3.values_of(name).is_some();
-    is_key.then(|| ArgumentAsKey::Key(name.to_owned()))
+    if name == key {
+        return None;
+    }
+    // A key that is gone, or that needs a plugin, would be refused too.
+    match Series::V4_3.values_of(name)? {
+        Values::None | Values::Any => None,
+        _ => Some(ArgumentAsKey::Key(name.to_owned())),
+    }
 }
 
 /// Whether the key is one of federation, or one that we do not know.

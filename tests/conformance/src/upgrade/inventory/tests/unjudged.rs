@@ -61,6 +61,11 @@ fn a_policy_with_a_queue_argument_as_a_key_is_told_where_it_belongs() {
         assert_eq!(names(&found), [format!("messages:policy-{name}")]);
         assert!(found.read[0].remedy.contains(remedy), "{key}");
     }
+
+    // RabbitMQ 4.3 also refuses these without their `x-`.
+    for key in ["x-ha-mode", "x-queue-master-locator", "x-routing-key"] {
+        assert_eq!(crate::upgrade::rules::argument_as_key(key), None);
+    }
 }
 
 #[test]
