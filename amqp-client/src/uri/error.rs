@@ -28,8 +28,8 @@ pub enum UriError {
     Host,
     /// The host is not ASCII, and the crate was built without the feature `idna`.
     #[error(
-        "the host of the URI is not ASCII: write an international name in its `xn--` form, or \
-         enable the feature `idna` of amqp-client"
+        "the host of the URI is not ASCII: remove a character that came from copying, write an \
+         international name in its `xn--` form, or enable the feature `idna` of amqp-client"
     )]
     InternationalHost,
     /// The port is not a number from 1 to 65535.

@@ -77,9 +77,9 @@ use crate::error::{Error, OneLine};
 ///   prefetch of 1, which rises when you read a message that has never failed. `run_batches` starts
 ///   like that on every quorum queue of your topology. Until you have settled that first message,
 ///   the broker can deliver one more than your prefetch limit.
-/// - At the last delivery, the client also requeues or saves the unread messages, unless your
-///   topology gives the queue a dead-letter exchange. A worker with `dead_letter_failures` parks
-///   nothing.
+/// - At the last delivery, the client requeues the other unread messages, or saves those that a
+///   requeue would drop. It neither parks nor saves if your topology gives the queue a dead-letter
+///   exchange. A worker with `dead_letter_failures` parks nothing.
 /// - Once your program has requeued a message in a way that counts, its subscription no longer
 ///   takes counts for a sign of crashes.
 ///
