@@ -12,21 +12,21 @@ use super::longest_path;
 pub(super) const STEPS_MAX: usize = 50_000;
 /// The length of the longest name, in bytes.
 pub(super) const NAME_MAX: usize = 255;
-/// The operations of one match. A pattern with up to 32 in a step has all steps at each position.
-const OPERATIONS_MAX: usize = 32 * STEPS_MAX * (NAME_MAX + 1);
+/// The operations of one match. A pattern with up to 64 in a step has all steps at each position.
+const OPERATIONS_MAX: usize = 64 * STEPS_MAX * (NAME_MAX + 1);
 /// The size of the largest program of PCRE2, in bytes.
 const PROGRAM_MAX: usize = 64 << 10;
 
 /// An upper bound on the memory of the compiled pattern, in bytes.
 pub(super) fn memory(source: &str) -> usize {
     let group_names = size_of::<Option<String>>() * source.matches('(').count();
-    (2 << 10) + program_size(source, &[2 << 10]) + group_names + 2 * source.len()
+    (2 << 10) + program_size(source) + group_names + 2 * source.len()
 }
 
 /// The steps that a match may take from each position.
 pub(super) fn steps(source: &str) -> usize {
     let positions = if is_anchored(source) { 1 } else { NAME_MAX + 1 };
-    let steps = OPERATIONS_MAX / positions / operations_in_step(source).max(1);
+    let steps = OPERATIONS_MAX / positions / longest_path::operations(source).max(1);
     let steps = steps.clamp(1, STEPS_MAX);
 
     // Each such verb that finds no mark starts the match again, with a new count.
@@ -38,23 +38,35 @@ pub(super) fn steps(source: &str) -> usize {
 
 /// PCRE2 refuses a `DEFINE` group with alternatives, and so tells whether the `^` holds for all.
 fn is_anchored(source: &str) -> bool {
-    source.starts_with('^')
-        && (!source.contains('|') || Regex::new(&format!("(?(DEFINE){source})")).is_ok())
+    let body = without_settings(source);
+    (body.starts_with('^') || body.starts_with(r"\A"))
+        && (!body.contains('|') || Regex::new(&format!("(?(DEFINE){body})")).is_ok())
 }
 
-/// A comment can hold any character, so the size of the program then stands in for the count.
-fn operations_in_step(source: &str) -> usize {
-    let ends_line = |letter: char| letter.is_control() || !letter.is_ascii();
-    match source.contains("(?#") || source.contains('#') && source.contains(ends_line) {
-        true => program_size(source, &[512, 2 << 10, 8 << 10, 32 << 10]),
-        false => longest_path::operations(source),
+/// Leaves out leading settings such as `(*UTF8)` and `(?i)`. With `(?m)`, a `^` is no anchor.
+fn without_settings(mut source: &str) -> &str {
+    while let Some((setting, rest)) = source
+        .strip_prefix('(')
+        .and_then(|text| text.split_once(')'))
+    {
+        let is_setting = match setting.split_at_checked(1) {
+            Some(("*", name)) => name.starts_with('U'),
+            Some(("?", letters)) => letters.chars().all(|letter| "isx".contains(letter)),
+            _ => false,
+        };
+        if !is_setting {
+            break;
+        }
+        source = rest;
     }
+    source
 }
 
-/// The first of these sizes that the program fits in. PCRE2 copies a group for each repetition, and
-/// refuses a program above its limit.
-fn program_size(source: &str, sizes: &[usize]) -> usize {
-    let fits =
-        |size: &usize| Regex::new(&format!("(?:{source}){{{}}}", PROGRAM_MAX / size)).is_ok();
-    sizes.iter().copied().find(fits).unwrap_or(PROGRAM_MAX)
+/// An upper bound on the size of the program. PCRE2 copies a group for each repetition, and refuses
+/// a program above its limit.
+fn program_size(source: &str) -> usize {
+    match Regex::new(&format!("(?:{source}){{32}}")) {
+        Ok(_) => PROGRAM_MAX / 32,
+        Err(_) => PROGRAM_MAX,
+    }
 }

@@ -85,31 +85,33 @@ fn a_match_of_more_than_50_000_steps_is_undecided() {
     }
 }
 
-/// A match has 409,600,000 operations, which are 1,600,000 for each of 256 positions.
+/// A match has 819,200,000 operations, which are 3,200,000 for each of 256 positions.
 #[test]
 fn a_pattern_with_long_steps_gets_fewer() {
-    let boundaries = r"\B".repeat(999);
+    let boundaries = |count| r"\B".repeat(count);
+    let thousand = boundaries(1000);
     for (pattern, expected) in [
         (r"(\w+\.?)+$".to_owned(), 50_000),
         (r"a\.".repeat(5000), 50_000),
-        (format!("{boundaries}$"), 1600),
-        (format!("^(a|b){boundaries}"), 50_000),
-        (format!("^a|{boundaries}$"), 1600),
-        // Only the longest alternative counts.
-        (format!("a|(b|{}|c)$|d", r"\B".repeat(998)), 1600),
-        (format!(r"(a|b){}[|(]\|\Q|\E\c|$", r"\B".repeat(998)), 1600),
-        (format!("[]|[:alpha:]|]{boundaries}$"), 1600),
-        // Each copy has the group, its `?` and the boundary. The count is one more.
-        (r"(?:\B){2,333}".to_owned(), 1600),
-        (r"(?:\B)\E{333}".to_owned(), 1600),
-        (r"(?x:(?:\B) {332})$".to_owned(), 1600),
+        (thousand.clone(), 3200),
+        (format!("^(a|b){thousand}"), 50_000),
+        (format!(r"(*UTF8)(?i)\A(a|b){thousand}"), 50_000),
+        (format!("(?m)^{}", boundaries(997)), 3200),
+        (format!("^a|{thousand}"), 3200),
+        // Only the longest alternative counts. These bars and brackets begin none.
+        (format!("a|(b|{}|c)$|d", boundaries(998)), 3200),
+        (format!(r"{}[|(]\|\Q|\E\c|$", boundaries(999)), 3200),
+        (format!("[]|[:alpha:]|]{thousand}"), 3200),
+        (format!("(?#[)(*:[){}", boundaries(998)), 3200),
+        (format!("(?x)#[\n{}", boundaries(998)), 3200),
+        (format!("#{thousand}"), 3200),
+        // The group and each copy have four operations: the group, its `?`, and two boundaries.
+        (r"(?:\B\B){2,249}".to_owned(), 3200),
+        ("(?:\\B\\B)\\E \u{200e}{249}".to_owned(), 3200),
         (r"(a)[0-9]{100}".to_owned(), 50_000),
-        // The fifth set of a class counts for 128 operations.
-        (r"[\pL\PN\w[:^digit:]]".to_owned(), 50_000),
-        (r"[\pL\PN\w[:^digit:]\s]".to_owned(), 12_500),
-        // These have comments, and compile to between 512 bytes and 2 KiB.
-        (r"(?:\B)(?#|){100}".to_owned(), 781),
-        ("(?x)(?:\\B)#|\n{100}".to_owned(), 781),
+        // The ninth set of a class counts for 128 operations.
+        (format!("[{}[:^digit:]]", r"\pL".repeat(7)), 50_000),
+        (format!("[{}[:^digit:]]", r"\pL".repeat(8)), 25_000),
         ("a(*SKIP:b)".to_owned(), 223),
     ] {
         assert_eq!(cost::steps(&pattern), expected, "{pattern:.40}");
@@ -126,6 +128,8 @@ fn a_long_list_or_a_unicode_class_keeps_its_verdict() {
     for (pattern, name) in [
         (list("^", "$"), "name-999"),
         (list("(^", "$)"), "name-999"),
+        (list("^", "$") + "|^größe#1$", "name-999"),
+        (format!("(?x) {} # größe", list("^", "$")), "name-999"),
         (list(".*", "$"), "a.name-999"),
         (format!(".*({})$", list("", "")), "a.name-999"),
         (r".*[\p{L}\p{N}_]+.*\.dlq$|999".to_owned(), &last),
