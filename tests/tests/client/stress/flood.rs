@@ -54,7 +54,8 @@ impl Flood {
 
 #[tokio::test]
 async fn memory_is_flat_while_the_broker_is_frozen_and_everything_settles_on_v4_3() {
-    let test = "flood::memory_is_flat_while_the_broker_is_frozen_and_everything_settles_on_v4_3";
+    let test =
+        "stress::flood::memory_is_flat_while_the_broker_is_frozen_and_everything_settles_on_v4_3";
     match given() {
         None => run_alone(test, "").await,
         Some(_) => flood().await,
