@@ -35,7 +35,6 @@ pub(crate) fn gravest(world: World, run: &Outcome, other: &Outcome) -> Option<Ha
     // Here both programs lose the queue, and chance decides how far they have come.
     let is_doomed =
         world.property == Property::AutoDelete && matches!(world.event, Event::Stop | Event::Cut);
-    let needs_order = world.property == Property::SingleActive;
 
     if run.is_deleted && !other.is_deleted {
         Some(Harm::DeletesQueue)
@@ -47,7 +46,7 @@ pub(crate) fn gravest(world: World, run: &Outcome, other: &Outcome) -> Option<Ha
         Some(Harm::Sidelines)
     } else if run.handled.len() < other.handled.len() && !is_doomed {
         Some(Harm::Stalls)
-    } else if needs_order && other.is_in_order() && !run.is_in_order() {
+    } else if run.is_reordered && !other.is_reordered {
         Some(Harm::Reorders)
     } else if run.repeats > other.repeats + usize::from(PREFETCH) {
         Some(Harm::Repeats)

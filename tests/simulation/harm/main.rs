@@ -12,7 +12,8 @@
 //! | variable | effect |
 //! |---|---|
 //! | `AMQP_HARM_WORLDS` | `every`, or words such as `batches,stop 4.0,get`. Without it, a fixed sample |
-//! | `AMQP_HARM_REPORT` | a file that gets one line for each world, such as `/dev/stdout` |
+//! | `AMQP_HARM_REPORT` | a file that gets the figures of each world, such as `/dev/stdout` |
+//! | `AMQP_HARM_BEFORE`, `AMQP_HARM_AFTER` | two such files, in which to look for [`regressions`] |
 //! | `AMQP_HARM_URL` | a RabbitMQ that plays the worlds of its version, in real time |
 //! | `AMQP_HARM_CTL` | the `rabbitmqctl` of that node, for worlds with `policy`, `read-only` or `untyped` |
 //!
@@ -34,6 +35,7 @@ mod prices;
 mod process;
 mod promises;
 mod queue;
+mod regressions;
 mod report;
 mod run;
 mod scene;

@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use crate::scene::{Call, Scene};
+use crate::words::Property;
 
 /// What the broker has at the end, by the numbers of the messages.
 pub(crate) struct Remains {
@@ -33,8 +34,9 @@ pub(crate) struct Outcome {
     /// Never handled, but dead-lettered or parked.
     pub(crate) sidelined: Vec<u32>,
     pub(crate) handled: Vec<Handled>,
-    /// Whether two calls have run at the same time.
-    pub(crate) overlaps: bool,
+    pub(crate) unhandled: usize,
+    /// Whether the queue needs order, and calls have overtaken each other or run at the same time.
+    pub(crate) is_reordered: bool,
     /// The number of further calls for messages that were handled before.
     pub(crate) repeats: usize,
 }
@@ -44,7 +46,6 @@ impl Outcome {
         let calls = scene.calls.lock().unwrap();
         let mut outcome = Self {
             is_deleted: !remains.queue_exists,
-            overlaps: calls.windows(2).any(|pair| overlap(pair[0], pair[1])),
             ..Self::default()
         };
 
@@ -59,6 +60,11 @@ impl Outcome {
         }
 
         let world = scene.world;
+        let overlaps = calls.windows(2).any(|pair| overlap(pair[0], pair[1]));
+        let is_in_order = !overlaps && outcome.handled.is_sorted_by_key(|handled| handled.id);
+        outcome.is_reordered = world.property == Property::SingleActive && !is_in_order;
+        outcome.unhandled = expected.len() - seen.len();
+
         for id in expected.filter(|id| !world.is_poison(*id) && !remains.waiting.contains(id)) {
             let is_aside = remains.dead.contains(&id) || remains.parked.contains(&id);
             match (seen.contains(&id), is_aside) {
@@ -70,10 +76,6 @@ impl Outcome {
         }
         outcome
     }
-
-    pub(crate) fn is_in_order(&self) -> bool {
-        !self.overlaps && self.handled.is_sorted_by_key(|handled| handled.id)
-    }
 }
 
 /// The messages of one batch share their call.
@@ -83,15 +85,19 @@ fn overlap(earlier: Call, later: Call) -> bool {
 
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let end = self.handled.last().map(|handled| handled.after);
         write!(
             f,
-            "deleted={} lost={} lost-dead-letters={} sidelined={} handled={} repeats={}",
+            "deleted={} lost={} lost-dead-letters={} sidelined={} unhandled={} reordered={} \
+             repeats={} ms={}",
             u8::from(self.is_deleted),
             self.lost.len(),
             self.lost_dead_letters.len(),
             self.sidelined.len(),
-            self.handled.len(),
+            self.unhandled,
+            u8::from(self.is_reordered),
             self.repeats,
+            end.unwrap_or_default().as_millis(),
         )
     }
 }

@@ -17,7 +17,8 @@ pub(crate) enum Program {
 
 /// `Display` gives the name of the world.
 pub(crate) trait Playable: Copy + Ord + Display + Send {
-    /// `Display` gives counts without times, and `Debug` everything.
+    /// `Display` gives the figures as `name=number`, the gravest first. A higher number is worse.
+    /// `Debug` gives everything.
     type Outcome: Debug + Display + Send;
 
     fn every() -> BTreeSet<Self>;

@@ -13,7 +13,7 @@ const MOST_NAMED: usize = 30;
 
 pub(crate) struct Comparison {
     verdict: Verdict,
-    /// Has no times. Its fields are separated by spaces.
+    /// Its fields are separated by spaces. [`crate::regressions`] reads it.
     line: String,
     /// Both outcomes in full.
     details: String,

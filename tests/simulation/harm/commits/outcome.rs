@@ -192,13 +192,14 @@ impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "lost={} misreported={} sidelined={} torn={} unfinished={} repeats={}",
+            "lost={} misreported={} sidelined={} torn={} unfinished={} repeats={} ms={}",
             self.lost.len(),
             self.misreported.len(),
             self.sidelined.len(),
             self.torn.len(),
             self.unfinished.len(),
             self.repeats,
+            self.time.as_millis(),
         )
     }
 }
