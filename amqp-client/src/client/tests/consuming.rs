@@ -212,3 +212,32 @@ fn an_auto_delete_queue_is_restored_if_a_subscription_begins_while_the_last_is_d
         Some(())
     });
 }
+
+/// A stopping worker wakes the consumer's task last, so a handler's requeue can cancel before that.
+#[test]
+fn a_stop_waits_for_the_last_acks_although_the_cancel_has_overtaken_it() {
+    let stage = Stage::new();
+    let queue = QueueDeclare::new("orders").durable();
+    stage.declare(queue.queue_type(QueueType::Quorum));
+    stage.broker.queue("orders").put("tea");
+    stage.broker.queue("orders").put("milk");
+    let failed = stage.run(stage.client.get("orders")).unwrap().unwrap();
+    failed.requeue_as_failed();
+    stage.run_tasks();
+    let mut subscription = stage.consume(Consume::new("orders"));
+    let [failed, handled] = [(); 2].map(|()| stage.run(subscription.next()).unwrap());
+
+    subscription.reader().stop_without_waking();
+    failed.requeue();
+    stage.run_tasks();
+    assert_eq!(stage.broker.queue("orders").consumers(), 0);
+
+    stage.broker.clients()[0].stop_reading();
+    stage.run_tasks();
+    let mut stop = Box::pin(subscription.stop(async { _ = handled.ack() }));
+    poll_for_a_while(&stage, &mut stop);
+
+    stage.broker.clients()[0].resume();
+    stage.run(stop).unwrap();
+    assert_eq!(stage.broker.queue("orders").unacked(), 0);
+}
