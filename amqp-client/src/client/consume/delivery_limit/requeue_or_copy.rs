@@ -124,11 +124,17 @@ impl DeliveryLimit {
             }
     }
 
-    /// A single active consumer keeps its order up to half of the limit.
+    /// A single active consumer keeps its order up to the last delivery that its handler would get.
     fn cannot_wait_in_outage(&self, count: u64) -> bool {
-        match self.facts.delivery_limit.is_some() || self.facts.single_active == Fact::Yes {
-            true => self.is_near(count),
-            false => count >= OUTAGE_COUNT,
+        if self.facts.single_active == Fact::Yes {
+            let is_last =
+                !self.survives_failure(count) || self.calls_for_parking(count.saturating_add(1));
+            // A copy has no lower count than a fresh message.
+            return is_last && count > 0;
+        }
+        match self.facts.delivery_limit {
+            Some(_) => self.is_near(count),
+            None => count >= OUTAGE_COUNT,
         }
     }
 
