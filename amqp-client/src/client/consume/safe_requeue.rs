@@ -9,6 +9,7 @@ pub(in crate::client) mod temporary_exchange;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
+use std::error::Error as _;
 use std::sync::Arc;
 
 use amqp_codec::{MethodId, ShortStr};
@@ -25,6 +26,7 @@ use crate::client::session::pool::Pool;
 use crate::client::topology::facts::Fact;
 use crate::declare::QueueType;
 use crate::error::{Chain, Error, OneLine, UsageError};
+use crate::outcome::Outcome;
 use crate::proto;
 
 /// Requeues or saves the unread messages of a consumer that has ended.
@@ -106,15 +108,27 @@ pub(super) async fn save_waiting(
             None => message.original.requeue_as_failed(),
         };
     }
-    if saving == Saving::Tried && !messages.is_empty() {
+    if !matches!(saving, Saving::Needless) && !messages.is_empty() {
         let count = limit.facts.delivery_limit.map(|_| messages.len() as u64);
         shared.report_loss(source.queue(), count);
     }
     true
 }
 
-/// Takes each message that it has saved out of `messages`.
+/// Takes each message that it has saved out of `messages`, and logs the attempt.
 pub(super) async fn save(
+    shared: &ConsumeState,
+    queue: &ShortStr<'static>,
+    messages: &mut VecDeque<Unsaved>,
+    limit: &DeliveryLimit,
+) -> Saving {
+    let total = messages.len();
+    let saving = save_silently(shared, queue, messages, limit).await;
+    saving.log(queue, total, messages.len());
+    saving
+}
+
+pub(super) async fn save_silently(
     shared: &ConsumeState,
     queue: &ShortStr<'static>,
     messages: &mut VecDeque<Unsaved>,
@@ -122,45 +136,66 @@ pub(super) async fn save(
 ) -> Saving {
     // The other half of the deadline is for the acks and the close.
     let time = shared.options.close_deadline() / 2;
-    let total = messages.len();
     let attempt = async {
         if limit.facts.counts_deliveries != Fact::Yes && cannot_drop(shared, queue).await {
             return Ok(Saving::Needless);
         }
+
+        // After a failure, a copy without its keys is better than none. Copies that are only slow
+        // get all the time that is left, because they are stored whether or not we wait.
         let copies = messages.iter().map(|message| &message.copy);
-        if TemporaryExchange::is_needed(copies, limit) {
-            let keep_keys = async {
-                let exchange = TemporaryExchange::open(shared, queue).await?;
-                publish_copies(shared, Some(&exchange), messages).await
-            };
-            // After any failure, a copy without its keys is better than none.
-            let _ = timeout(time / 2, keep_keys).await;
+        if TemporaryExchange::is_needed(copies, limit)
+            && let Ok(Ok(exchange)) =
+                timeout(time / 2, TemporaryExchange::open(shared, queue)).await
+        {
+            let _ = publish_copies(shared, Some(&exchange), messages).await;
         }
         if !messages.is_empty() {
             publish_copies(shared, None, messages).await?;
         }
-        Ok::<_, Error>(Saving::Tried)
+        Ok(Saving::Done)
     };
-    let error = match timeout(time, attempt).await {
-        Ok(Ok(Saving::Needless)) => return Saving::Needless,
-        Ok(Err(error)) => Some(error),
-        Ok(Ok(Saving::Tried)) | Err(_) => None,
-    };
-    tracing::warn!(
-        queue = %OneLine(queue),
-        messages = total,
-        saved = total - messages.len(),
-        error = error.as_ref().map(|error| tracing::field::display(Chain(error))),
-        "messages may reach the delivery limit of their queue, so copies go to its end: if the \
-         queue has a higher limit or a dead-letter exchange, state that in the topology"
-    );
-    Saving::Tried
+    match timeout(time, attempt).await {
+        Ok(result) => result.unwrap_or_else(Saving::Failed),
+        Err(_) => Saving::TimedOut,
+    }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug)]
 pub(super) enum Saving {
     Needless,
-    Tried,
+    Done,
+    Failed(Error),
+    TimedOut,
+}
+
+impl Saving {
+    /// Whether the queue has nacked a copy, or a channel has ended for a reason that passes. An
+    /// attempt without an answer can still store its copy, and so could each further one.
+    pub(super) fn is_worth_repeating(&self) -> bool {
+        let Saving::Failed(error) = self else {
+            return false;
+        };
+        let outcome = error.source().and_then(|source| source.downcast_ref());
+        let class = error.closed().map(ErrorClass::of_close);
+        matches!(outcome, Some(Outcome::Nacked(_))) || class.is_some_and(ErrorClass::is_temporary)
+    }
+
+    pub(super) fn log(&self, queue: &ShortStr<'_>, messages: usize, unsaved: usize) {
+        let error = match self {
+            Saving::Needless => return,
+            Saving::Failed(error) => Some(tracing::field::display(Chain(error))),
+            Saving::Done | Saving::TimedOut => None,
+        };
+        tracing::warn!(
+            queue = %OneLine(queue),
+            messages,
+            saved = messages - unsaved,
+            error,
+            "messages may reach the delivery limit of their queue, so copies go to its end: if the \
+             queue has a higher limit or a dead-letter exchange, state that in the topology"
+        );
+    }
 }
 
 /// Whether the broker says that the queue is gone, or that it is a classic one. There the count of

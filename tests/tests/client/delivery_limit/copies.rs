@@ -151,3 +151,18 @@ async fn a_dead_letter_is_a_loss_unless_the_topology_shows_its_queue() {
         assert_eq!(client.metrics().losses, losses);
     }
 }
+
+/// The save has half of the close deadline, and the temporary exchange half of that to open.
+#[tokio::test(start_paused = true)]
+async fn a_copy_with_a_late_confirm_is_not_sent_twice() {
+    let backlog = Backlog::new(Version::V4_3, quorum("work")).await;
+    let backlog = at_its_last_delivery(backlog, message("7")).await;
+    let options = quick(ConnectOptions::new().close_deadline(8 * SECOND));
+    let client = connect(over_pipes(options, backlog.broker.clone())).await;
+    backlog.broker.on_publish("work").delay(3 * SECOND).once();
+
+    drop_a_get(&client).await;
+    client.close().await.unwrap();
+    assert_eq!(backlog.ready("work"), [7]);
+    assert_eq!(client.metrics().losses, 0);
+}

@@ -6,4 +6,5 @@ mod copies;
 mod crashes;
 mod giving_back;
 mod ordinary;
+mod outages;
 mod questions;

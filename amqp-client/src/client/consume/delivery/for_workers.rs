@@ -1,15 +1,11 @@
 //! What a worker asks of a delivery to find a message that crashes it, to collect batches, to wait
 //! for the end of an outage, and to get past a message that it cannot copy.
 
-use std::collections::VecDeque;
 use std::future::pending;
 
 use super::{Delivery, Verdict};
 use crate::client::consume::delivery_limit::isolate_poison::Treatment;
-use crate::client::consume::delivery_limit::{GiveBack, Occasion};
 use crate::client::consume::prefetch::PrefetchEvent;
-use crate::client::consume::safe_requeue;
-use crate::client::consume::subscription_state::Unsaved;
 use crate::driver::Revocation;
 
 impl Delivery {
@@ -84,32 +80,6 @@ impl Delivery {
     pub(in crate::client) fn note_outage(&self) {
         if let Some(source) = self.source() {
             source.feed.note(PrefetchEvent::Unavailable);
-        }
-    }
-
-    /// Like [`save_before_waiting`](Self::save_before_waiting), for the one message that a worker
-    /// holds after an interruption in an outage.
-    pub(in crate::client) async fn save_in_outage(&self) {
-        if self.source().is_some_and(|source| source.is_for_outage) {
-            self.save_before_waiting().await;
-        }
-    }
-
-    /// Replaces the message by a copy in its queue, if it has failed too often for a long wait. The
-    /// delivery then counts as requeued.
-    pub(in crate::client) async fn save_before_waiting(&self) {
-        let Some(received) = self.received() else {
-            return;
-        };
-        let limit = received.limit();
-        if self.is_outstanding()
-            && limit.how_to_give_back(Occasion::Outage, (&**self).into()) == GiveBack::Copy
-        {
-            let mut unsaved = VecDeque::from([Unsaved::new(&received.message, received.queue())]);
-            safe_requeue::save(&received.client, received.queue(), &mut unsaved, &limit).await;
-            if unsaved.is_empty() {
-                self.settle_by(Verdict::Requeue, |_| true);
-            }
         }
     }
 

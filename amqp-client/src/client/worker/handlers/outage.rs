@@ -13,8 +13,10 @@
 //!
 //! The broker can take the waiting messages back, as at a lost connection, and their calls then
 //! leave. A quorum queue counts that against each message, but may expire without a consumer. So
-//! there the next consumer holds only one message, which is saved if its count gets too high.
+//! there the next consumer holds only one message, which is saved if its count gets too high. A
+//! save that the queue has refused is repeated after each probe.
 
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +27,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::error::{Blame, Failed, excerpt};
 use super::stop::StopSignal;
 use crate::client::backoff::Backoff;
-use crate::client::consume::delivery::Delivery;
+use crate::client::consume::delivery::{Delivery, FailedSave};
 use crate::client::metrics::snapshot::Failure;
 use crate::client::worker::health_problems::{Problem, Problems};
 use crate::mutex::Mutex;
@@ -54,6 +56,7 @@ struct Ongoing {
     problem: Problem,
     /// The id of the message that the log has named last.
     named_id: Option<ShortStr<'static>>,
+    has_reported_loss: bool,
 }
 
 /// Names a call in the log, because its message may be the true cause of the outage.
@@ -126,14 +129,32 @@ impl Outage {
         messages: &[impl AsRef<Delivery>],
         call: impl Fn() -> F,
     ) -> Called<T> {
+        // Only a consumer with a prefetch of 1 saves, so at most one save fails.
+        let mut failed_save = None;
+        for message in messages {
+            failed_save = message.as_ref().save_in_outage().await.or(failed_save);
+        }
+
+        let called = self.take_turns(messages, call, &mut failed_save).await;
+        if let Some(save) = failed_save.filter(FailedSave::may_have_cost_message)
+            && self.is_first_loss()
+        {
+            save.report_loss();
+        }
+        called
+    }
+
+    async fn take_turns<T, F: Future<Output = Result<T, Failed>>>(
+        &self,
+        messages: &[impl AsRef<Delivery>],
+        call: impl Fn() -> F,
+        failed_save: &mut Option<FailedSave<'_>>,
+    ) -> Called<T> {
         let can_probe = || {
             messages
                 .iter()
                 .any(|message| message.as_ref().is_outstanding())
         };
-        for message in messages {
-            message.as_ref().save_in_outage().await;
-        }
         loop {
             let turn = self.turn.lock().await;
             while let Some(NextProbe { due, last_failure }) = self.next_probe() {
@@ -154,7 +175,10 @@ impl Outage {
                 }
                 match call().await {
                     Err(failed) if failed.blame == Blame::Outage => {
-                        self.prolong(failed, CallName::of(messages))
+                        self.prolong(failed, CallName::of(messages));
+                        if let Some(save) = failed_save.take() {
+                            *failed_save = save.repeat().await;
+                        }
                     }
                     // That may be the fault of the message, but shows no recovery.
                     Err(failed) if matches!(failed.kind, Failure::Timeout) => {
@@ -175,6 +199,11 @@ impl Outage {
                 return Called::AfterOutage(result);
             }
         }
+    }
+
+    fn is_first_loss(&self) -> bool {
+        let mut ongoing = self.ongoing.lock();
+        (ongoing.as_mut()).is_none_or(|ongoing| !mem::replace(&mut ongoing.has_reported_loss, true))
     }
 
     fn next_probe(&self) -> Option<NextProbe> {
@@ -208,6 +237,7 @@ impl Outage {
             },
             backoff,
             named_id: call.message_id.clone(),
+            has_reported_loss: false,
         };
         let mut ongoing = self.ongoing.lock();
         if ongoing.is_some() {

@@ -1,0 +1,96 @@
+//! Saves a message that has failed too often to wait in a worker, where each interruption counts
+//! against its delivery limit.
+
+use std::collections::VecDeque;
+
+use super::{Delivery, Received, Verdict};
+use crate::client::consume::delivery_limit::{GiveBack, Occasion};
+use crate::client::consume::safe_requeue::{self, Saving};
+use crate::client::consume::subscription_state::Unsaved;
+
+/// The save of a message that still has no copy.
+pub(in crate::client) struct FailedSave<'a> {
+    delivery: &'a Delivery,
+    received: &'a Received,
+    last_attempt: Saving,
+}
+
+impl Delivery {
+    /// Like [`save_before_waiting`](Self::save_before_waiting), for the one message that a worker
+    /// holds after an interruption in an outage.
+    pub(in crate::client) async fn save_in_outage(&self) -> Option<FailedSave<'_>> {
+        match self.source()?.is_for_outage {
+            true => self.save_before_waiting().await,
+            false => None,
+        }
+    }
+
+    /// Replaces the message by a copy in its queue, if it has failed too often for a long wait. The
+    /// delivery then counts as requeued.
+    pub(in crate::client) async fn save_before_waiting(&self) -> Option<FailedSave<'_>> {
+        let received = self.received().filter(|_| self.is_outstanding())?;
+        let how = (received.limit()).how_to_give_back(Occasion::Outage, (&**self).into());
+        if how != GiveBack::Copy {
+            return None;
+        }
+
+        let saving = self.replace_by_copy(received).await;
+        let unsaved = usize::from(!matches!(saving, Saving::Done));
+        saving.log(received.queue(), 1, unsaved);
+        FailedSave::of(self, received, saving)
+    }
+
+    async fn replace_by_copy(&self, received: &Received) -> Saving {
+        let queue = received.queue();
+        let mut unsaved = VecDeque::from([Unsaved::new(&received.message, queue)]);
+        let limit = received.limit();
+        let saving = safe_requeue::save_silently(&received.client, queue, &mut unsaved, &limit);
+        let saving = saving.await;
+        if unsaved.is_empty() {
+            self.settle_by(Verdict::Requeue, |_| true);
+        }
+        saving
+    }
+}
+
+impl<'a> FailedSave<'a> {
+    fn of(delivery: &'a Delivery, received: &'a Received, saving: Saving) -> Option<Self> {
+        match saving {
+            Saving::Needless | Saving::Done => None,
+            Saving::Failed(_) | Saving::TimedOut => Some(FailedSave {
+                delivery,
+                received,
+                last_attempt: saving,
+            }),
+        }
+    }
+
+    /// Tries again if that can help. Logs no further failure, because an outage can last for hours.
+    pub(in crate::client) async fn repeat(self) -> Option<Self> {
+        if !self.last_attempt.is_worth_repeating() || !self.delivery.is_outstanding() {
+            return Some(self);
+        }
+
+        let saving = self.delivery.replace_by_copy(self.received).await;
+        if matches!(saving, Saving::Done) {
+            saving.log(self.received.queue(), 1, 0);
+        }
+        FailedSave::of(self.delivery, self.received, saving)
+    }
+
+    /// Whether the broker has taken the message back as failed, against a limit that the client does
+    /// not know. A loss at a known limit is reported like that of any other message.
+    pub(in crate::client) fn may_have_cost_message(&self) -> bool {
+        let source = &self.received.source;
+        source.is_revoked()
+            && source.counts_returns()
+            && self.delivery.verdict().is_none()
+            && self.received.limit().facts.delivery_limit.is_none()
+            && !self.delivery.has_dead_letter_queue()
+    }
+
+    pub(in crate::client) fn report_loss(&self) {
+        let received = self.received;
+        received.client.report_loss(received.queue(), None);
+    }
+}
