@@ -7,8 +7,8 @@ use crate::words::History::*;
 use crate::words::Interface::*;
 use crate::words::Property::*;
 use crate::words::{
-    Access, DeadLetters, Event, History, Instances, Interface, Kind, Pace, Property, Stated,
-    Version,
+    Access, DeadLetters, Event, History, Instances, Interface, Kind, Obstacle, Pace, Property,
+    Stated, Version,
 };
 use crate::world::World;
 
@@ -21,6 +21,7 @@ struct Family {
     events: &'static [Event],
     paces: &'static [Pace],
     access: Access,
+    obstacles: &'static [Obstacle],
 }
 
 const GENERAL: Family = Family {
@@ -60,6 +61,7 @@ const GENERAL: Family = Family {
     ],
     paces: &[Pace::Slow, Pace::Quick],
     access: Access::Full,
+    obstacles: &[Obstacle::Open],
 };
 
 /// What the smaller families begin with.
@@ -120,7 +122,16 @@ const READERS: Family = Family {
     ..NARROW
 };
 
-const FAMILIES: [Family; 7] = [
+const OBSTRUCTED_SAVES: Family = Family {
+    properties: &[Ordinary, SingleActive, Limit2, Limit5],
+    histories: &[Fresh, Lost5, Lost20],
+    interfaces: &[Subscription, Worker, Batches, Listing, Get],
+    events: &[Calm, Stop, Crash, BadMessage, Outage, Outage4Cuts],
+    obstacles: &[Obstacle::Alarm, Obstacle::FullQueue],
+    ..NARROW
+};
+
+const FAMILIES: [Family; 8] = [
     GENERAL,
     TRANSACTIONS,
     POLLING,
@@ -128,6 +139,7 @@ const FAMILIES: [Family; 7] = [
     BACKLOGS,
     NO_SECOND_DELIVERY,
     READERS,
+    OBSTRUCTED_SAVES,
 ];
 
 pub(crate) fn every_world() -> BTreeSet<World> {
@@ -149,6 +161,7 @@ impl Family {
             instances: Instances::Alone,
             pace: Pace::Slow,
             access: self.access,
+            obstacle: Obstacle::Open,
         }];
         let versions = [Version::V4_3, Version::V4_0];
         let kinds = [Kind::Quorum, Kind::Classic];
@@ -165,6 +178,7 @@ impl Family {
         vary(&mut worlds, self.events, |world| &mut world.event);
         vary(&mut worlds, &instances, |world| &mut world.instances);
         vary(&mut worlds, self.paces, |world| &mut world.pace);
+        vary(&mut worlds, self.obstacles, |world| &mut world.obstacle);
         worlds
     }
 }
@@ -191,6 +205,7 @@ fn makes_sense(world: World) -> bool {
         && event_fits(world)
         && pace_fits(world)
         && (world.instances == Instances::Alone || world.property == SingleActive)
+        && (world.obstacle == Obstacle::Open || world.kind == Kind::Quorum)
         && (world.stated != Stated::AllButPolicy || policy_can_set(world.property))
 }
 
@@ -235,8 +250,9 @@ fn event_fits(world: World) -> bool {
     match world.event {
         Calm => true,
         // A subscription has no way to say that its database is down.
-        Outage | Outage1Cut | Outage2Cuts | Outage4Cuts | OutageTimeouts => {
-            matches!(world.interface, Worker | Batches | Get)
+        Outage => matches!(world.interface, Worker | Batches | Get),
+        Outage1Cut | Outage2Cuts | Outage4Cuts | OutageTimeouts => {
+            matches!(world.interface, Worker | Batches)
         }
         Stop | Cut | LongJob => is_consumer,
         Crash => {

@@ -27,6 +27,7 @@ mod families;
 mod harm;
 mod links;
 mod node;
+mod obstacle;
 mod operator;
 mod outcome;
 mod plain;
@@ -90,6 +91,7 @@ fn compare<W: Playable>(selection: &Selection, rabbitmq: Option<&RabbitMq>) -> V
     if let Some(rabbitmq) = rabbitmq {
         let version = rabbitmq.version().unwrap();
         worlds.retain(|world| version.starts_with(&format!("{}.", world.version().word())));
+        worlds.retain(|world| !world.disturbs_others());
     }
 
     let runs_of = |world: &W| {

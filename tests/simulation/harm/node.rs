@@ -128,6 +128,17 @@ impl Node {
         Ok(())
     }
 
+    /// Has a memory alarm for this time.
+    pub(crate) async fn alarm(&self, time: Duration) -> Result {
+        let Backend::InMemory(broker) = &self.backend else {
+            return Err("an alarm would disturb the other runs on a real broker".into());
+        };
+        broker.block("low on memory");
+        sleep(time).await;
+        broker.unblock();
+        Ok(())
+    }
+
     /// Opens a connection that breaks when `cut` is cancelled.
     pub(crate) async fn connect(
         &self,

@@ -33,6 +33,11 @@ pub(crate) trait Playable: Copy + Ord + Display + Send {
 
     fn version(self) -> Version;
 
+    /// Whether the world changes its whole node, and so cannot share a real one.
+    fn disturbs_others(self) -> bool {
+        false
+    }
+
     /// Whether the sample needs this world, because it shows a promise.
     fn is_always_played(self) -> bool;
 

@@ -8,7 +8,7 @@ use crate::harm::Harm;
 use crate::playable::Playable;
 use crate::queue::CONSUMER_TIMEOUT;
 use crate::words::{
-    Access, DeadLetters, Event, History, Interface, Kind, Property, Stated, Version,
+    Access, DeadLetters, Event, History, Interface, Kind, Obstacle, Property, Stated, Version,
 };
 use crate::world::World;
 
@@ -119,6 +119,16 @@ pub(crate) static PRICES: &[Price] = &[
             let states_exchange =
                 world.stated == Stated::All && world.dead_letters == DeadLetters::ByKey;
             is_dropped && world.version == Version::V4_3 && (states_exchange || !can_save(world))
+        }),
+    },
+    Price {
+        name: "get-waits-for-save",
+        reason: "A get waits for the save of the delivery that was dropped before it, and in an \
+                 alarm that save waits until its deadline. A bad message looks like a good one.",
+        harms: &[Harm::Slows],
+        worlds: Worlds::Reading(|world| {
+            let is_dropped = world.interface == Interface::Get && world.event == Event::BadMessage;
+            is_dropped && world.obstacle == Obstacle::Alarm
         }),
     },
     Price {

@@ -3,9 +3,10 @@
 //! Without these, a client that protects nothing would pass. The sample has all of them.
 
 use crate::playable::Playable;
+use crate::words::Obstacle;
 use crate::world::World;
 
-/// Each entry has the words of some worlds.
+/// Each entry has the words of some worlds. No promise holds while an obstacle keeps copies out.
 const PROMISES: &[&str] = &[
     // What the protections are for.
     "quorum,ordinary,no-dlx,nothing,fresh,crash,300ms,full-access",
@@ -26,7 +27,7 @@ const PROMISES: &[&str] = &[
 ];
 
 pub(crate) fn covers(world: World) -> bool {
-    PROMISES.iter().any(|words| world.has_words(words))
+    world.obstacle == Obstacle::Open && PROMISES.iter().any(|words| world.has_words(words))
 }
 
 #[test]

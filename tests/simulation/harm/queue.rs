@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use amqp_client::{QueueDeclare, QueueType};
+use amqp_client::{QueueDeclare, QueueOverflow, QueueType};
 
-use crate::words::{DeadLetters, Event, Kind, Property, Stated, Version};
+use crate::words::{DeadLetters, Event, Kind, Obstacle, Property, Stated, Version};
 use crate::world::World;
 
 /// The routing key of all messages.
@@ -66,6 +66,12 @@ impl Queue {
         let queue = match self.world.dead_letters {
             DeadLetters::Dropped => self.partial_declaration(),
             DeadLetters::ByKey => self.partial_declaration().dead_letter_exchange(self.dead()),
+        };
+        let queue = match self.world.obstacle {
+            Obstacle::FullQueue => queue
+                .max_length(self.world.messages().into())
+                .overflow(QueueOverflow::RejectPublish),
+            Obstacle::Open | Obstacle::Alarm => queue,
         };
         match self.world.property {
             _ if self.world.stated == Stated::AllButPolicy => queue,

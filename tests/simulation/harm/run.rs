@@ -18,7 +18,7 @@ use crate::queue::{MESSAGE_TTL, Queue};
 use crate::scene::Scene;
 use crate::words::{Access, Event, Instances, Interface, Property};
 use crate::world::World;
-use crate::{Result, plain, with_client};
+use crate::{Result, obstacle, plain, with_client};
 
 const STANDBY_DELAY: Duration = Duration::from_millis(100);
 const MOST_STARTS: u32 = 30;
@@ -55,7 +55,11 @@ impl Run {
         operator.prepare().await?;
 
         let scene = Scene::begin(world, queue, node);
-        let outcome = self.watch(&scene, &operator).await?;
+        let ((), outcome) = tokio::try_join!(
+            biased;
+            obstacle::keep_up(&scene, &operator.connection),
+            self.watch(&scene, &operator),
+        )?;
 
         if rabbitmq.is_some() {
             operator.clean_up().await?;

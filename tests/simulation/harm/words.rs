@@ -179,3 +179,14 @@ words! {
         ReadOnly = "read-only",
     }
 }
+
+words! {
+    /// What keeps a copy out of the queue for the first 30 seconds. A name leaves out `open`.
+    Obstacle {
+        Open = "open",
+        /// The broker blocks each connection that publishes.
+        Alarm = "alarm",
+        /// The queue rejects messages above its length limit, and another service keeps it full.
+        FullQueue = "full-queue",
+    }
+}

@@ -11,8 +11,8 @@ use crate::playable::{Playable, Program};
 use crate::prices::Worlds;
 use crate::run::Run;
 use crate::words::{
-    Access, DeadLetters, Event, History, Instances, Interface, Kind, Pace, Property, Stated,
-    Version,
+    Access, DeadLetters, Event, History, Instances, Interface, Kind, Obstacle, Pace, Property,
+    Stated, Version,
 };
 use crate::{Result, families, plain, promises};
 
@@ -40,6 +40,7 @@ pub(crate) struct World {
     pub(crate) instances: Instances,
     pub(crate) pace: Pace,
     pub(crate) access: Access,
+    pub(crate) obstacle: Obstacle,
 }
 
 impl World {
@@ -144,11 +145,16 @@ impl Playable for World {
             self.instances.word(),
             self.pace.word(),
             self.access.word(),
+            self.obstacle.word(),
         ]
     }
 
     fn version(self) -> Version {
         self.version
+    }
+
+    fn disturbs_others(self) -> bool {
+        self.obstacle == Obstacle::Alarm
     }
 
     fn is_always_played(self) -> bool {
@@ -180,7 +186,7 @@ impl Playable for World {
 impl fmt::Display for World {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut words = self.words();
-        words.retain(|word| *word != Access::Full.word());
+        words.retain(|word| ![Access::Full.word(), Obstacle::Open.word()].contains(word));
         f.write_str(&words.join(","))
     }
 }
