@@ -1,10 +1,12 @@
 //! When a publish is sent or fails, and which tasks its outcome wakes. In virtual time.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
-use amqp_client::Publication;
-use amqp_client::client::{FailureReason, NotSentReason};
+use amqp_broker::Broker;
+use amqp_client::client::{ClientOptions, FailureReason, NotSentReason};
+use amqp_client::{Binding, ConnectOptions, Publication, QueueDeclare, Topology};
 use amqp_test_support::scripted::{poll_once, settle};
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
@@ -64,6 +66,42 @@ async fn a_publish_that_has_waited_fails_on_time_and_with_its_message() {
         let message = &failure.publication.message;
         assert_eq!(message.body(), "tea");
         assert_eq!(message.properties().kind.unwrap(), "order");
+    }
+}
+
+/// The timers of the callers fire together with that of the first message, or before it.
+#[tokio::test(start_paused = true)]
+async fn an_ordered_publish_behind_a_missing_queue_fails_with_the_true_reason() {
+    for (exchange, seconds, expected) in [
+        ("amq.direct", 5, "NotSent(EarlierFailed)"),
+        ("", 5, "NotSent(EarlierFailed)"),
+        ("amq.direct", 1, "NotSent(NotRestored)"),
+    ] {
+        let broker = Arc::new(Broker::start().await.unwrap());
+        let options = ClientOptions::new(ConnectOptions::new());
+        let client = connect(over_pipes(options, broker.clone())).await;
+        assert!(broker.queue("work").declare() && broker.queue("other").declare());
+        let topology = Topology::new()
+            .queue(QueueDeclare::new("work").durable())
+            .binding(Binding::queue("work").to("amq.direct").key("other"));
+        client.declare(topology.passive()).await.unwrap();
+        broker.queue("work").delete();
+        let publisher = client.publisher().deadline(Duration::from_secs(5));
+        let returned = publisher.publish("amq.direct", "other", message("tea"));
+        returned.await.unwrap_err();
+
+        let first = publisher.ordered();
+        let second = first.clone().deadline(Duration::from_secs(seconds));
+        let failures = tokio::join!(
+            first.publish("amq.direct", "other", message("tea")),
+            async {
+                // The task of the publisher takes the first message meanwhile.
+                tokio::task::yield_now().await;
+                second.publish(exchange, "other", message("tea")).await
+            }
+        );
+        let reasons = <[_; 2]>::from(failures).map(|it| format!("{:?}", it.unwrap_err().reason));
+        assert_eq!(reasons, ["NotSent(NotRestored)", expected]);
     }
 }
 

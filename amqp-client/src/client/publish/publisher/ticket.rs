@@ -15,7 +15,7 @@ use tracing::Span;
 use super::Publisher;
 use super::entry::Entry;
 use super::publish::{Ending, Publish};
-use super::queue::{LaneKey, Waiting};
+use super::queue::{LaneKey, Position, Waiting};
 use super::reply::{Entrusted, Mailbox, Reply, WakeAt};
 use super::task::enqueue;
 use crate::client::publish::attempts::Next;
@@ -34,6 +34,7 @@ pub(super) struct Ticket<'p> {
     /// The lane that the publish has joined.
     pub(super) key: LaneKey,
     pub(super) mailbox: Arc<Mailbox>,
+    pub(super) position: Position,
     has_reply: bool,
     /// Whether the publish needs no timer of its own. An ordered publisher stops when an earlier
     /// publish expires, unless the client's runtime is blocked, and then so are its timers.
@@ -63,6 +64,7 @@ impl<'p> Ticket<'p> {
             until: publish.attempts.until,
             key,
             mailbox: Arc::default(),
+            position: Position::default(),
             has_reply: false,
             ends_in_time: false,
         };
@@ -70,8 +72,9 @@ impl<'p> Ticket<'p> {
             publish: Entrusted::new(publish, ticket.mailbox.clone()),
             span: Span::current(),
         };
-        let expires_last = enqueue(&publisher.queue, key, Waiting::One(entry));
-        ticket.ends_in_time = expires_last
+        ticket.position = enqueue(&publisher.queue, key, Waiting::One(entry));
+        ticket.ends_in_time = ticket.position.expires_last
+            && !ticket.position.is_first
             && publisher.options.policy.keeps_order
             && publisher.client.connections.is_current_runtime();
         ticket
@@ -88,6 +91,7 @@ impl<'p> Ticket<'p> {
             until: began + publisher.options.deadline,
             key: LaneKey::Own(lane.expect("a batch and a commit have their own lane").id),
             mailbox: Arc::new(Mailbox::for_many(number, count)),
+            position: Position::default(),
             has_reply: false,
             ends_in_time: false,
         }
@@ -216,14 +220,20 @@ impl<'p> Ticket<'p> {
         reply
     }
 
-    /// Ends the wait behind publishes that may have later deadlines. In any other lane, the task
-    /// gets to each publish in time, and knows best what it has waited for.
+    /// Ends the wait behind publishes that may have later deadlines. Otherwise the task gets to
+    /// each publish in time, and knows best what it has waited for.
     fn expire(&self) {
-        let Publisher { options, queue, .. } = self.publisher;
-        let is_mixed: bool =
-            options.policy.keeps_order || matches!(self.key, LaneKey::Isolated { .. });
+        let Publisher {
+            client,
+            options,
+            queue,
+            ..
+        } = self.publisher;
+        let is_reached = self.position.expires_last && client.connections.is_current_runtime();
+        let is_mixed = options.policy.keeps_order && !is_reached
+            || matches!(self.key, LaneKey::Isolated { .. });
         if is_mixed && queue.contains(&self.key, self.number) {
-            self.withdraw(self.publisher.client.why_waiting());
+            self.withdraw(client.why_waiting());
         }
     }
 
