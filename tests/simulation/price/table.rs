@@ -124,18 +124,18 @@ pub(super) fn rows() -> Vec<Row> {
             .sends("channel.open, 100 basic.publish")
             .peak_channels(1),
         // One channel declares the way back, the retry queue and its exchange, and another one the
-        // parked queue, behind a passive declaration.
+        // parked queue.
         row!(client::a_worker_handles_100_jobs, &["jobs.parked"])
             .round_trips(START_WORKER + 4 * DELIVER + UNSUBSCRIBE)
             .sends(CONSUMER)
-            .sends("channel.open, 4 queue.declare, 2 exchange.declare, 2 queue.bind")
+            .sends("channel.open, 3 queue.declare, 2 exchange.declare, 2 queue.bind")
             .sends("100 basic.ack")
             .peak_channels(2),
         // Only refusals tell that the parked queue is new, and that it is a classic one.
         row!(client::a_worker_handles_100_jobs, &[])
             .round_trips(START_WORKER + DECLARE + 4 * DELIVER + UNSUBSCRIBE)
             .sends(CONSUMER)
-            .sends("2 channel.open, 6 queue.declare, 2 exchange.declare, 2 queue.bind")
+            .sends("2 channel.open, 5 queue.declare, 2 exchange.declare, 2 queue.bind")
             .sends("2 channel.close-ok, 100 basic.ack")
             .peak_channels(3),
         row!(client::pass_100_jobs_on, Sender::Handler)

@@ -1,9 +1,13 @@
 //! What keeps workers and servers from finishing their messages. `Health` reports these problems.
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use crate::error::NoControls;
 use crate::mutex::Mutex;
+
+/// A message that has waited this long for the broker to take a publish is a problem.
+pub(in crate::client) const LONG_WAIT: Duration = Duration::from_secs(5);
 
 /// Counts for as long as it is held.
 pub(in crate::client) type Problem = Arc<String>;

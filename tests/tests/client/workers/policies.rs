@@ -258,7 +258,7 @@ async fn a_vanished_queue_for_failed_messages_is_reported_once() {
         for (vanishes, losses) in [(false, 0), (true, 1), (false, 1), (true, 2)] {
             assert!(!vanishes || broker.queue(queue).delete());
             let parked = typed(queue, Quorum).delivery_limit(1_000_000);
-            let topology = Topology::new().queue(parked.overflow(QueueOverflow::RejectPublish));
+            let topology = Topology::new().queue(parked);
             match occasion {
                 "failures" => fill(&broker, 0..30),
                 "reconnect" => reconnected(&client, || cut(&broker)).await,

@@ -5,14 +5,17 @@
 //! host. So the client sends one form after the other, until the broker takes one.
 
 use super::{Item, Role};
-use crate::declare::QueueDeclare;
+use crate::declare::{QueueDeclare, QueueOverflow};
+
+const OVERFLOW: &str = "x-overflow";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::client::topology) enum Form {
     Stated,
-    /// Queues from before 0.1.11 have no `x-overflow`.
-    WithoutOverflow,
-    /// The same, behind a passive declaration, so that it creates no queue.
+    /// Without the stated overflow, or with `reject-publish` if none is stated. Another release, or
+    /// a worker with another topology, may have made the queue.
+    OtherOverflow,
+    /// Without the overflow, and behind a passive declaration, so that it creates no queue.
     Existing,
     /// Durable, and without arguments.
     Plain,
@@ -25,11 +28,12 @@ impl Item {
         let Item::Queue { declare, role, .. } = self else {
             return &[Form::Stated];
         };
+        let arguments = &declare.method.arguments;
         match role {
-            Role::DeadLetters => &[Form::Stated, Form::WithoutOverflow],
-            Role::Parked if declare.method.arguments.is_empty() => &[Form::Stated],
-            Role::Parked if self.states_type() => {
-                &[Form::Stated, Form::WithoutOverflow, Form::Plain]
+            Role::DeadLetters => &[Form::Stated, Form::OtherOverflow],
+            Role::Parked if arguments.is_empty() => &[Form::Stated],
+            Role::Parked if self.states_type() || !arguments.contains_key(OVERFLOW) => {
+                &[Form::Stated, Form::OtherOverflow, Form::Plain]
             }
             // The queue is usually a classic one. Once that exists, it ignores a delivery limit in
             // a declaration, but would refuse the overflow at each start.
@@ -43,8 +47,11 @@ impl Item {
         if let Item::Queue { local, declare, .. } = &mut item {
             match form {
                 Form::Stated => {}
-                Form::WithoutOverflow | Form::Existing => {
-                    declare.method.arguments.remove("x-overflow");
+                Form::OtherOverflow if !declare.method.arguments.contains_key(OVERFLOW) => {
+                    *declare = declare.clone().overflow(QueueOverflow::RejectPublish);
+                }
+                Form::OtherOverflow | Form::Existing => {
+                    declare.method.arguments.remove(OVERFLOW);
                 }
                 Form::Plain => *declare = QueueDeclare::new(local.clone()).durable(),
             }

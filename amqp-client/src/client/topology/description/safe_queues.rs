@@ -52,7 +52,8 @@ impl Topology {
             work = work.argument(name, value);
         }
 
-        let dead = keeping_failed_messages(quorum(QueueDeclare::new(dead)));
+        let dead = keeping_failed_messages(quorum(QueueDeclare::new(dead)))
+            .overflow(QueueOverflow::RejectPublish);
         self.queue(work).queue_for(Role::DeadLetters, dead)
     }
 
@@ -89,11 +90,9 @@ fn quorum(queue: QueueDeclare) -> QueueDeclare {
     queue.durable().queue_type(QueueType::Quorum)
 }
 
-/// Keeps a quorum queue from dropping a message that is looked at often, or when it is full.
+/// Keeps a quorum queue from dropping a message that is looked at often.
 pub(in crate::client) fn keeping_failed_messages(queue: QueueDeclare) -> QueueDeclare {
-    queue
-        .delivery_limit(KEEPING_DELIVERY_LIMIT)
-        .overflow(QueueOverflow::RejectPublish)
+    queue.delivery_limit(KEEPING_DELIVERY_LIMIT)
 }
 
 /// Makes `queue` keep each of its dead letters until the queue `target` has taken it.

@@ -17,16 +17,13 @@ use crate::client::backoff::Backoff;
 use crate::client::consume::delivery::{Delivery, Verdict};
 use crate::client::publish::failure::{FailureReason, NotSentReason, PublishFailure};
 use crate::client::worker::handlers::error::excerpt;
-use crate::client::worker::health_problems::Problem;
+use crate::client::worker::health_problems::{LONG_WAIT, Problem};
 use crate::client::worker::retries::retry_or_park::Failures;
 use crate::error::Chain;
 
 /// How often a wait looks at its delivery and at the stop. One timer serves all messages, because a
 /// timer for each would cost a tenth more.
 const TICK: Duration = Duration::from_secs(1);
-
-/// After this time, health reports a wait, and a stop ends an attempt.
-const LONG_WAIT: Duration = Duration::from_secs(5);
 
 /// What the waits of one worker share.
 pub(super) struct Waiters {
@@ -107,6 +104,7 @@ impl<'w> Wait<'w> {
         }
     }
 
+    /// Health now reports the wait, and a stop ends the attempt.
     async fn take_long(&mut self) -> Option<()> {
         self.end_if_stopped().await?;
         self.protect_delivery().await;

@@ -1,7 +1,7 @@
 //! Declares the queue for parked messages, so that a message is as safe there as it was before.
 //!
 //! A queue that exists stays as it is. If the broker refuses the arguments, the topology tries
-//! the declaration with fewer.
+//! the declaration with others.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -10,15 +10,18 @@ use amqp_codec::ShortStr;
 use crate::client::consume::client_context::ConsumeState;
 use crate::client::topology::description::safe_queues::keeping_failed_messages;
 use crate::client::topology::description::{Role, Topology};
-use crate::client::topology::facts::QueueFacts;
+use crate::client::topology::facts::{Fact, QueueFacts};
 use crate::client::worker::ensure_queue::{self, Presence};
-use crate::declare::{QueueDeclare, QueueType};
+use crate::declare::{QueueDeclare, QueueOverflow, QueueType};
 use crate::error::Error;
 use crate::proto::Behaviour;
 
 pub(super) struct ParkedQueue {
     pub(super) name: String,
     kind: Kind,
+    /// Whether a new quorum queue rejects a message when it is full. That holds up the handlers, so
+    /// the worker's own queue fills next, and must not drop its head.
+    rejects: bool,
     /// Whether the worker declares the queue when it is missing.
     is_own: AtomicBool,
 }
@@ -64,9 +67,12 @@ impl ParkedQueue {
         } else {
             Kind::Plain
         };
+        let is_known_to_reject = |queue| facts(client, queue).rejects_publish == Fact::Yes;
+        let rejects = is_known_to_reject(queue) || is_known_to_reject(&name);
         ParkedQueue {
             name,
             kind,
+            rejects,
             is_own: AtomicBool::new(true),
         }
     }
@@ -95,12 +101,14 @@ impl ParkedQueue {
 
     fn declaration(&self) -> QueueDeclare {
         let queue = QueueDeclare::new(&self.name).durable();
-        match self.kind {
-            Kind::RequestedQuorum | Kind::Quorum => {
-                keeping_failed_messages(queue.queue_type(QueueType::Quorum))
-            }
-            Kind::DefaultWithLimit => keeping_failed_messages(queue),
-            Kind::Plain => queue,
+        let queue = keeping_failed_messages(match self.kind {
+            Kind::RequestedQuorum | Kind::Quorum => queue.queue_type(QueueType::Quorum),
+            Kind::DefaultWithLimit => queue,
+            Kind::Plain => return queue,
+        });
+        match self.rejects {
+            true => queue.overflow(QueueOverflow::RejectPublish),
+            false => queue,
         }
     }
 }

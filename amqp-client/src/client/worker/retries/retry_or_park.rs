@@ -1,5 +1,6 @@
 //! Decides what becomes of a message that a worker has failed to handle, and moves it there.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -23,7 +24,7 @@ use crate::client::worker::handlers::error::{Blame, Failed, excerpt};
 use crate::client::worker::handlers::outage::Outage;
 use crate::client::worker::handlers::stop::StopSignal;
 use crate::client::worker::handlers::waiting_retries::InMemoryRetries;
-use crate::client::worker::health_problems::Problem;
+use crate::client::worker::health_problems::{LONG_WAIT, Problem};
 use crate::error::{Chain, OneLine, UsageError};
 use crate::message::Message;
 
@@ -294,11 +295,14 @@ impl Failures {
     ) -> Option<Outcome> {
         let copy = failed_copy::of(delivery);
         let mut backoff = Backoff::steady();
-        let mut _problem: Option<Problem> = None;
+        let mut problem = None;
         // A copy of a message that the handler has settled, or that the broker has taken back, would be a duplicate.
         while delivery.is_outstanding() {
             let whole = with_route_and_count(copy.clone(), delivery, last);
-            let mut result = self.publish(queues, &destination, whole, last).await;
+            let publish = self.publish(queues, &destination, whole, last);
+            let mut result = self
+                .report_if_slow(publish, &destination, &mut problem)
+                .await;
             if matches!(&result, Err(failure) if is_due_to_headers(&failure.reason))
                 && !delivery.has_dead_letter_queue()
             {
@@ -321,13 +325,32 @@ impl Failures {
                 "a worker cannot move a failed message to '{queue}' ({})",
                 Chain(&failure.reason)
             );
-            _problem = Some(self.client.problems.report(why));
+            problem = Some(self.client.problems.report(why));
             // The cause can last for long, and each requeue may count against the delivery limit.
             if !self.pause(backoff.next()).await {
                 break;
             }
         }
         None
+    }
+
+    /// A publish is repeated after each nack, and so tells of a full queue only at its deadline.
+    async fn report_if_slow<T>(
+        &self,
+        publish: impl Future<Output = T>,
+        destination: &Destination<'_>,
+        problem: &mut Option<Problem>,
+    ) -> T {
+        let mut publish = pin!(publish);
+        if let Ok(result) = timeout(LONG_WAIT, &mut publish).await {
+            return result;
+        }
+        if let (None, Some(place)) = (&problem, destination.queues.first()) {
+            let (Place::Exchange { exchange: name, .. } | Place::Queue { name, .. }) = place;
+            let why = format!("a worker waits to move a failed message to '{name}'");
+            *problem = Some(self.client.problems.report(why));
+        }
+        publish.await
     }
 
     /// Parks a message with as many of its headers as can be published.
