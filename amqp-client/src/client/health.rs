@@ -7,6 +7,8 @@ use amqp_codec::ShortStr;
 
 use super::event::State;
 use super::parts::Parts;
+use super::publish::publisher::Publisher;
+use super::publish::silence::Silence;
 use super::session::connections::Connections;
 use super::session::links::Session;
 use crate::error::{NoControls, OneLine, short_text};
@@ -14,8 +16,9 @@ use crate::error::{NoControls, OneLine, short_text};
 /// The health of a client, for example to answer a health check. Returned by [`Client::health`](crate::client::Client::health).
 ///
 /// The built-in checks cover the connection, the publishers' channels, the consumers, the topology, and whether the
-/// broker has blocked the connection. They do not poll the broker, so a queue that is down counts
-/// only once the client has failed to use or restore it.
+/// broker has blocked the connection or has [stopped confirming](NotReady::NoConfirms). They do not
+/// poll the broker, so a queue that is down counts only once the client has failed to use or
+/// restore it.
 ///
 /// The caller can add further checks, each with a limit:
 ///
@@ -75,8 +78,8 @@ pub enum NotReady {
     /// unsettled, or that are [too large](crate::error::MessageTooLarge), fill its prefetch limit.
     Stalled(ShortStr<'static>),
     /// The handler of a worker is [unavailable](crate::client::HandlerError::unavailable), a worker
-    /// holds a failed message that no queue takes or waits to publish a result, or a server may not
-    /// reply. The text says why.
+    /// holds a failed message that no queue takes, it has waited 5 seconds to publish such a
+    /// message or a result, or a server may not reply. The text says why.
     Handling(String),
     /// The client is connected, but the broker has just cost it a connection by violating the protocol, and may do so
     /// again. The text names the violation. The report ends after ten seconds without another one.
@@ -86,17 +89,32 @@ pub enum NotReady {
     BufferFull(ShortStr<'static>),
     /// The age of the oldest running call of a handler exceeds the limit. Contains that age.
     OldestCall(Duration),
+    /// Publishes for at least two destinations wait, and their connection has confirmed nothing for
+    /// 15 seconds. A destination is an exchange with a routing key. The usual cause is
+    /// [one silent queue](crate::guide::clusters#one-queue-stops-a-whole-connection).
+    ///
+    /// The time of publishes that have just timed out counts too, but idle time does not. The
+    /// report ends with the next ack or nack, or when the publishes no longer wait.
+    #[non_exhaustive]
+    NoConfirms {
+        /// The exchange of the oldest publish that waits.
+        exchange: ShortStr<'static>,
+        /// The routing key of that publish.
+        routing_key: ShortStr<'static>,
+        /// How long publishes have waited without a confirm.
+        time: Duration,
+    },
 }
 
 impl Health {
-    pub(super) fn new(parts: &Parts) -> Self {
+    pub(super) fn new(parts: &Parts, publisher: &Publisher) -> Self {
         let client: &Connections = &parts.connections;
         let mut causes = Vec::new();
         let state = client.state.borrow().clone();
         match &state {
             State::Ready(connection) => {
                 let session = client.session.borrow().clone();
-                let found = session.map(|session| of_connections(client, &session));
+                let found = session.map(|session| of_connections(client, &session, publisher));
                 // This is asked last, because the causes of a connection vanish when it ends.
                 match found.filter(|_| connection.is_open()) {
                     Some(found) => causes.extend(found),
@@ -204,7 +222,7 @@ fn no_connection(client: &Connections, state: impl fmt::Display) -> NotReady {
     })
 }
 
-fn of_connections(client: &Connections, session: &Session) -> Vec<NotReady> {
+fn of_connections(client: &Connections, session: &Session, publisher: &Publisher) -> Vec<NotReady> {
     let mut causes = Vec::new();
     let has_second = (session.second.pool()).is_some_and(|it| it.connection.is_open());
     if client.options.publishes_separately() && !has_second {
@@ -224,6 +242,12 @@ fn of_connections(client: &Connections, session: &Session) -> Vec<NotReady> {
     causes.extend(blocked.map(NotReady::Blocked));
     let error = pools().find_map(|pool| pool.recent_error());
     causes.extend(error.map(|error| NotReady::Channel(format!("{error:#}"))));
+    let silences = Silence::all(publisher, session).into_iter();
+    causes.extend(silences.map(|silence| NotReady::NoConfirms {
+        exchange: silence.exchange,
+        routing_key: silence.routing_key,
+        time: silence.time,
+    }));
     causes
 }
 
@@ -265,6 +289,17 @@ impl fmt::Display for NotReady {
             NotReady::Blocked(reason) => {
                 write!(f, "the broker blocks publishers ({})", OneLine(reason))
             }
+            NotReady::NoConfirms {
+                exchange,
+                routing_key,
+                time,
+            } => write!(
+                f,
+                "the broker has confirmed nothing for {time:.1?} (the oldest publish is for the \
+                 exchange '{}' with the key '{}')",
+                OneLine(exchange),
+                OneLine(routing_key)
+            ),
             NotReady::InFlight(publishes) => write!(f, "{publishes} publishes in flight"),
             NotReady::OldestInFlight(age) => write!(f, "a publish in flight for {age:.1?}"),
             NotReady::OldestCall(age) => write!(f, "a handler has been running for {age:.1?}"),

@@ -61,6 +61,7 @@ impl Parts {
             ids: self.consume.ids.clone(),
             recorder: self.recorder.clone(),
             warnings: Warnings::default(),
+            held_up: Arc::default(),
         }
     }
 }

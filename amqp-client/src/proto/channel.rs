@@ -53,6 +53,8 @@ pub(super) struct Shared<P> {
     pub(super) deadlines: Deadlines,
     /// The latest time that the owner has passed in.
     pub(super) now: Instant,
+    /// The time of the last ack or nack on any channel, or else of the connection's start.
+    pub(super) confirmed_at: Instant,
     /// The numbers of the channels that have publishes, requests or a close whose timeout has not started yet.
     /// 0 stands for the connection's own requests.
     pub(super) needs_deadlines: Vec<u16>,

@@ -25,7 +25,7 @@ use super::channel::{Bounds, Channel, Mode, Shared};
 use super::event::Events;
 use super::handshake::{self, Handshake, ServerInfo};
 use super::ids::{ChannelId, RequestId};
-use super::publishes::{ConfirmStatus, PublishData, Publishes};
+use super::publishes::{AwaitedPublish, ConfirmStatus, PublishData, Publishes};
 use super::queue_types::QueueTypes;
 use super::rpc::{Rpc, RpcQueue};
 use super::view::{ChannelView, Refusal, check_fits};
@@ -163,6 +163,7 @@ impl<P: PublishData> Connection<P> {
                 buffers: Buffers::new(),
                 deadlines: options.deadlines,
                 now,
+                confirmed_at: now,
                 needs_deadlines: Vec::new(),
                 has_acks: Vec::new(),
                 joins_acks: options.joins_acks,
@@ -254,6 +255,20 @@ impl<P: PublishData> Connection<P> {
     /// works while the connection is closing.
     pub fn confirm_status(&self, id: ChannelId) -> Option<ConfirmStatus> {
         self.any_channel(id)?.confirm_status()
+    }
+
+    /// The time of the last ack or nack, or else of the connection's start.
+    pub(crate) fn confirmed_at(&self) -> Instant {
+        self.shared.confirmed_at
+    }
+
+    pub(crate) fn awaited_publishes(&self) -> impl Iterator<Item = AwaitedPublish<'_>> {
+        let channels = self.channels.iter().flatten();
+        let confirming = channels.filter_map(|channel| match &channel.mode {
+            Mode::Confirm(publishes) => Some(publishes),
+            Mode::Plain | Mode::Selecting(_) | Mode::Tx(_) => None,
+        });
+        confirming.flat_map(|publishes| publishes.awaited())
     }
 
     /// Returns the channel with this id, even if the channel is not open.

@@ -188,6 +188,8 @@ pub use handshake::ServerInfo;
 pub use ids::{ChannelId, ConsumerId, PublishId, PublishSeq, RequestId};
 pub use input::Input;
 pub use login::{Answer, Authenticator, Challenge};
+#[cfg(feature = "tokio")]
+pub(crate) use publishes::AwaitedPublish;
 pub use publishes::{ConfirmStatus, PublishData, PublishState, RoomNeeded};
 #[cfg(feature = "tokio")]
 pub(crate) use queue_types::KnownType;

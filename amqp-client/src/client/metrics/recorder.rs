@@ -1,5 +1,6 @@
 //! Collects the metrics of a client.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -22,6 +23,8 @@ struct State {
     calls: Ages,
     recent: RecentLatencies,
     blocked_since: Option<Instant>,
+    /// The last time in which one publish after the other has ended without an answer.
+    unanswered: Option<Range<Instant>>,
 }
 
 /// The confirm latencies of the current and the previous [`PERIOD`].
@@ -40,6 +43,10 @@ struct Latencies {
 /// Long enough for a mean, and short enough that a health check soon sees a change.
 const PERIOD: Duration = Duration::from_secs(10);
 
+/// A publish that begins this soon after an unanswered one continues its wait. The client's own
+/// retries pause no longer.
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
+
 impl Recorder {
     pub(in crate::client) fn new() -> Self {
         let recent = RecentLatencies {
@@ -54,6 +61,7 @@ impl Recorder {
                 calls: Ages::default(),
                 recent,
                 blocked_since: None,
+                unanswered: None,
             }),
             #[cfg(feature = "metrics")]
             facade: Facade::new(),
@@ -89,6 +97,11 @@ impl Recorder {
         recent.rotate(Instant::now());
         let (current, previous) = (recent.current, recent.previous);
         (current.sum + previous.sum).checked_div(current.count + previous.count)
+    }
+
+    /// Returns since when a publish has waited, together with those that gave up before it.
+    pub(in crate::client) fn waiting_since(&self, began: Instant) -> Instant {
+        self.state.lock().waiting_since(began)
     }
 
     /// Counts a new publish as in flight until it [ends](Publishing::end).
@@ -234,6 +247,20 @@ impl State {
         self.recent.current.count += 1;
     }
 
+    fn waiting_since(&self, began: Instant) -> Instant {
+        match &self.unanswered {
+            Some(unanswered) if began <= unanswered.end + RETRY_PAUSE => {
+                unanswered.start.min(began)
+            }
+            Some(_) | None => began,
+        }
+    }
+
+    #[cold]
+    fn record_unanswered(&mut self, began: Instant, time: Duration) {
+        self.unanswered = Some(self.waiting_since(began)..began + time);
+    }
+
     /// Stops counting a publish as in flight.
     #[inline]
     fn remove_in_flight(&mut self, bucket: BucketKey, bytes: u64) {
@@ -289,8 +316,16 @@ impl Publishing<'_> {
         let mut state = self.recorder.state.lock();
         state.remove_in_flight(self.bucket, self.bytes);
         *state.metrics.published.of(ending) += 1;
-        if ending == PublishEnding::Confirmed {
-            state.record_confirm(self.began, time);
+        match ending {
+            PublishEnding::Confirmed => state.record_confirm(self.began, time),
+            PublishEnding::Unknown | PublishEnding::NotSent | PublishEnding::Abandoned => {
+                state.record_unanswered(self.began, time);
+            }
+            PublishEnding::Sent
+            | PublishEnding::Unroutable
+            | PublishEnding::Rejected
+            | PublishEnding::Invalid
+            | PublishEnding::Refused => {}
         }
         drop(state);
         #[cfg(feature = "metrics")]

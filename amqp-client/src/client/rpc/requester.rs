@@ -15,6 +15,7 @@ use crate::client::publish::attempts::{Attempts, Next};
 use crate::client::publish::deadline::before;
 use crate::client::publish::decision::Policy;
 use crate::client::publish::failure::{FailureReason, check_names};
+use crate::client::publish::held_up::listing_if_slow;
 use crate::client::publish::outcomes::PublishRecord;
 use crate::client::publish::prepare::Defaults;
 use crate::client::publish::state::PublishState;
@@ -151,15 +152,19 @@ impl Requester {
         let mut attempts: Attempts =
             Attempts::new(Policy::AT_MOST_ONCE, record.began(), self.deadline);
         let until: Instant = attempts.until;
+        let began = record.began();
+        let list = || client.list_as_held_up(request, client.route_for(request), began);
         loop {
-            let channel: Opened<RequestChannel> = match self.channel(request, until).await {
+            let opened = listing_if_slow(pin!(self.channel(request, until)), list).await;
+            let channel = match opened {
                 Ok(channel) => channel,
                 Err(error) => {
                     attempts.retry_opening(client, request, error).await?;
                     continue;
                 }
             };
-            let reply = match channel.send(client, id, request, until).await {
+            let sent = listing_if_slow(pin!(channel.send(client, id, request, until)), list).await;
+            let reply = match sent {
                 Ok(sent) => self.reply(&channel, request, sent, &mut attempts, record),
                 Err(reason) => {
                     attempts.retry_after(client, request, reason).await?;

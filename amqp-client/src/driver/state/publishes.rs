@@ -1,15 +1,16 @@
 //! Publishes, and the futures that wait for their outcomes.
 
 use std::task::{Poll, Waker};
+use std::time::Instant;
 
 use amqp_codec::ShortStr;
 
-use super::State;
+use super::{Shared, State};
 use crate::driver::later::Wakeup;
 use crate::error::NotSent;
 use crate::message::{Message, Publication, Unsent};
 use crate::outcome::{Outcome, UnknownReason};
-use crate::proto::{ChannelId, PublishData, PublishId, PublishSeq, PublishState};
+use crate::proto::{AwaitedPublish, ChannelId, PublishData, PublishId, PublishSeq, PublishState};
 
 /// The waker of the future that waits for the outcome of a publish.
 #[derive(Debug, Default)]
@@ -19,6 +20,18 @@ impl PublishData for OutcomeWaker {
     #[inline]
     fn wants_event(&self) -> bool {
         self.0.is_some()
+    }
+}
+
+impl Shared {
+    /// The time of the last ack or nack, or else of the connection's start.
+    pub(crate) fn confirmed_at(&self) -> Instant {
+        self.read(|state| state.conn.confirmed_at())
+    }
+
+    /// `visit` runs under the lock of the connection.
+    pub(crate) fn for_each_awaited_publish(&self, visit: impl FnMut(AwaitedPublish<'_>)) {
+        self.read(|state| state.conn.awaited_publishes().for_each(visit));
     }
 }
 

@@ -7,4 +7,5 @@ mod outbox;
 mod publisher;
 mod refused_messages;
 mod returns;
+mod silence;
 mod timing;

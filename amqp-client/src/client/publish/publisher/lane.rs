@@ -43,6 +43,12 @@ impl<T> Lane<T> {
         }
     }
 
+    /// In no particular order.
+    pub(super) fn values(&self) -> impl Iterator<Item = &T> {
+        let in_list = self.list.iter().map(|(_, entry)| entry);
+        in_list.chain(self.tree.values())
+    }
+
     /// Returns all entries as a map. Each one moves there at most once.
     pub(super) fn as_map(&mut self) -> &mut BTreeMap<u64, T> {
         self.tree.extend(self.list.drain(..));

@@ -15,6 +15,7 @@ use super::reply::Reply;
 use crate::api::Confirm;
 use crate::client::publish::attempts::Next;
 use crate::client::publish::failure::{FailureReason, NotSentReason};
+use crate::client::publish::held_up::listing_if_slow;
 use crate::client::session::pool::Pool;
 use crate::client::topology::writer::Writer;
 use crate::driver::Unwritten;
@@ -123,8 +124,9 @@ impl Sender {
     async fn in_turn<T>(
         &self,
         entry: &Entry,
-        mut step: Pin<&mut impl Future<Output = Result<T, Setback>>>,
+        step: Pin<&mut impl Future<Output = Result<T, Setback>>>,
     ) -> Result<T, Setback> {
+        let mut step = pin!(listing_if_slow(step, || entry.publish.list_as_held_up()));
         let mut checked = poll_fn(|cx| {
             if !self.is_in_turn(entry) {
                 return Poll::Ready(Err(Setback::NotItsTurn));
