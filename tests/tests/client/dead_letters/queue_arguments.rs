@@ -163,3 +163,49 @@ async fn the_error_for_a_long_delay_has_the_limit() {
     let error = client.declare(topology).await.unwrap_err();
     assert!(error.to_string().contains("at most ten years"), "{error}");
 }
+
+#[tokio::test]
+async fn a_name_with_a_line_break_is_refused() {
+    let (broker, client) = stage().await;
+    let new = Topology::new;
+    let queue = |name| QueueDeclare::new(name).durable();
+    let exchange = |name| ExchangeDeclare::new(name, ExchangeKind::Fanout);
+    client.declare(new().queue(queue("q"))).await.unwrap();
+    let assumed = new()
+        .binding(Binding::queue("q\n").to("amq.fanout"))
+        .passive();
+    for topology in [
+        new().queue(queue("new\n")),
+        new().queue(queue("q\r")).passive(),
+        new().work_queue("new\r\n"),
+        new().exchange(exchange("x\n")),
+        new().exchange(exchange("x").alternate_exchange("y\n")),
+        new().queue(queue("new").dead_letter_exchange("x\n")),
+        delaying(new(), "q\n"),
+        new().queue(dead_lettering("new", "q\n")),
+        new().binding(Binding::queue("q\n").to("amq.fanout")),
+        new().binding(Binding::queue("q").to("amq.fanout\n")),
+        assumed,
+    ] {
+        let error = client.declare(topology.clone()).await.unwrap_err();
+        let is_named = error.to_string().contains("line break");
+        assert!(is_named, "{topology:?}: {error}");
+    }
+    assert!(!broker.queue("new").exists());
+
+    // A worker tries a shortcut to declare its own queues.
+    let worker = client.worker("q\n");
+    let run = worker.run(
+        async |_| Ok::<_, std::io::Error>(()),
+        std::future::pending(),
+    );
+    soon("the refusal", run).await.unwrap_err();
+    assert!(!broker.queue("q.retry.101").exists() && !broker.queue("q.parked").exists());
+
+    // RabbitMQ leaves a routing key as it is.
+    let keyed = queue("keyed").dead_letter_exchange("amq.direct");
+    let topology = new()
+        .queue(keyed.dead_letter_routing_key("key\n"))
+        .binding(Binding::queue("q").to("amq.direct").key("key\n"));
+    client.declare(topology).await.unwrap();
+}
