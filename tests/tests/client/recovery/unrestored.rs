@@ -244,7 +244,7 @@ async fn an_ordered_relay_learns_whether_the_binding_or_the_queue_is_gone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_locked_exclusive_queue_holds_nothing() {
+async fn a_locked_exclusive_queue_holds_nothing_but_fire_and_forget_reports_it() {
     let exclusive = || QueueDeclare::new("mine").exclusive();
     let binding = Binding::queue("mine").to("x").key("#");
     let (broker, client) = declared(both_queues().queue(exclusive()).binding(binding)).await;
@@ -263,6 +263,10 @@ async fn a_locked_exclusive_queue_holds_nothing() {
 
     let publisher = client.publisher().deadline(Duration::from_secs(1));
     publisher.publish("x", "other", message("")).await.unwrap();
+
+    let forgetful = client.fire_and_forget();
+    forgetful.publish("x", "other", message("")).await.unwrap();
+    assert_eq!(client.metrics().losses, 1);
 }
 
 const DENIED: &str =

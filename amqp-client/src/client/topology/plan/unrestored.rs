@@ -26,6 +26,27 @@ impl Plan {
         destinations: &'a Destinations,
         hold_for: HoldFor,
     ) -> impl Iterator<Item = &'a Key> + use<'a> {
+        // A temporary queue misses messages whenever its consumer is away. The old connection can
+        // lock an exclusive one for minutes, and the other queues should not wait for that.
+        let is_exempt = |key: &Key| {
+            let queue = key.queue().and_then(|queue| self.record.item(queue));
+            queue.is_some_and(Item::is_temporary_queue)
+                && self
+                    .repairs
+                    .get(key)
+                    .is_some_and(|repair| repair.has_failed)
+        };
+        self.lacking(message, destinations, hold_for)
+            .filter(move |key| !is_exempt(key))
+    }
+
+    /// The items on the way of a message that the broker may lack.
+    fn lacking<'a>(
+        &'a self,
+        message: &Envelope<'_>,
+        destinations: &'a Destinations,
+        hold_for: HoldFor,
+    ) -> impl Iterator<Item = &'a Key> + use<'a> {
         let hold_for = match hold_for {
             HoldFor::Missing | HoldFor::MissingOrDown
                 if message.is_returned_without_its_queue() =>
@@ -47,14 +68,14 @@ impl Plan {
             .filter(move |key| is_needed(key) && self.may_lack(key))
     }
 
-    /// Reports the items that a sent message would have waited for, if it had a confirm.
+    /// Reports the items that a message has missed, because it was sent without waiting for them.
     pub(in crate::client::topology) fn report_left_out(
         &mut self,
         message: &Envelope<'_>,
         now: Instant,
     ) {
         let destinations = Destinations::of(message, &self.record);
-        let missed = self.unrestored(message, &destinations, HoldFor::MissingOrDown);
+        let missed = self.lacking(message, &destinations, HoldFor::MissingOrDown);
         for item in Vec::from_iter(missed.cloned()) {
             // A queue and its bindings share one report.
             let end = item.ends().last().unwrap_or(&item);
@@ -95,12 +116,6 @@ impl Plan {
         let Some(repair) = self.repairs.get(key) else {
             return false;
         };
-        // A temporary queue misses messages whenever its consumer is away. The old connection can
-        // lock an exclusive one for minutes, and the other queues should not wait for that.
-        let queue = key.queue().and_then(|queue| self.record.item(queue));
-        if repair.has_failed && queue.is_some_and(Item::is_temporary_queue) {
-            return false;
-        }
         if self.counts_as_present(key, repair) {
             return false;
         }
