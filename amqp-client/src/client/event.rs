@@ -86,15 +86,18 @@ pub enum ClientEvent {
     ///   ended, or because the client could not save them.
     /// - The retention of a stream has removed unread messages.
     /// - A worker on a stream has stopped, and could not park a failed message.
-    /// - A retry queue or parked queue that a worker has declared has vanished.
+    /// - A durable queue of the topology has vanished, or a retry queue or parked queue that a worker
+    ///   has declared. A queue that is exclusive, auto-delete or declared with `expires` does not
+    ///   count, nor does one that [`Client::delete`](super::Client::delete) has deleted.
     /// - [`FireAndForget`](crate::client::FireAndForget) has sent a message for a queue that is not
     ///   restored, or whose binding is not.
     ///
     /// With `no_ack`, a delivery that follows the broker's cancel is dropped without this event,
     /// like the rest of its deleted queue.
     ///
-    /// A worker reports only a vanished queue that it had declared itself, so a process that starts
-    /// after the deletion cannot notice it.
+    /// The client reports a vanished queue once, when it next declares or checks that queue. It cannot
+    /// notice a deletion before its own first declaration, or if somebody else has already made the
+    /// queue again.
     ///
     /// RabbitMQ's setting `relaxed_checks_on_redeclaration` lets you declare a quorum queue as
     /// classic. The client then still prefetches less when messages are near their delivery limit,

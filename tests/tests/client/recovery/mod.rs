@@ -33,6 +33,7 @@ mod streams;
 mod tokens;
 mod topology;
 mod unrestored;
+mod vanished;
 
 /// A broker in memory with the queue `work`, behind a proxy.
 async fn proxied(round_trip: Duration) -> (Broker, Proxy, Client) {

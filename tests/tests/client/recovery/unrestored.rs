@@ -154,7 +154,8 @@ async fn fire_and_forget_goes_on_without_a_queue_and_reports_that() {
 
     let forgetful = client.fire_and_forget();
     let mut events = events.resubscribe();
-    for (key, losses) in [("other", 0), ("both", 1), ("both", 1)] {
+    // The first loss is that of the messages which the queue may have had.
+    for (key, losses) in [("other", 1), ("both", 2), ("both", 2)] {
         forgetful.publish("x", key, message("")).await.unwrap();
         assert_eq!(client.metrics().losses, losses);
     }
@@ -167,7 +168,7 @@ async fn fire_and_forget_goes_on_without_a_queue_and_reports_that() {
 
     sleep(Duration::from_secs(60)).await;
     forgetful.publish("x", "both", message("")).await.unwrap();
-    assert_eq!(client.metrics().losses, 2);
+    assert_eq!(client.metrics().losses, 3);
 }
 
 #[tokio::test(start_paused = true)]

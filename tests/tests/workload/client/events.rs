@@ -36,6 +36,7 @@ pub(super) async fn judge(
                     // The dead letters show whether a quorum queue had a cause.
                     Some(queue) => {
                         queue.kind == Kind::Quorum
+                            || history.was_deleted(&queue.name)
                             || history.readers_without_acks(queue).count() > 0
                     }
                     None => may_lose_new_queues(&program.seed),

@@ -11,7 +11,6 @@ use crate::client::topology::description::{Item, Role};
 use crate::client::topology::job::Job;
 use crate::client::topology::key::Key;
 use crate::client::topology::order::Id;
-use crate::client::topology::record::FailedMessages;
 use crate::client::topology::undeclared::{empty_name_error, unnamed_queue_error};
 use crate::declare::QueueDeclare;
 
@@ -161,6 +160,12 @@ impl Plan {
                 return None;
             }
         };
+        // The deletion can take effect although its answer is lost.
+        if step.action == Action::Delete
+            && let Some(node) = self.record.get_mut(&step.key)
+        {
+            node.is_written_off = true;
+        }
         step.sent_before = Some(self.next_id);
         step.first_sent.get_or_insert(now);
         Some(item)
@@ -183,7 +188,7 @@ impl Plan {
             && self
                 .record
                 .get(&step.key)
-                .is_some_and(|node| needs_bindings || node.failed_messages == FailedMessages::Kept);
+                .is_some_and(|node| needs_bindings || node.should_exist());
         step.has_probe |= step.form() == Form::Existing;
         step.has_probe.then(|| step.item.passive())?.map(Arc::new)
     }
