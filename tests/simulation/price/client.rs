@@ -357,6 +357,19 @@ pub(super) async fn begin_20_transactions(stage: Stage, size: usize) -> Result {
     stage.expect("jobs", 20 * size)
 }
 
+pub(super) async fn commit_into_100_queues_of_others(stage: Stage) -> Result {
+    let names = Vec::from_iter((0..100).map(|number| format!("inbox.{number}")));
+    let client = stage.client().await?;
+    let mut transaction = client.transaction();
+    for name in &names {
+        stage.fill(name, 0);
+        transaction.publish("", name, tea()).await?;
+    }
+    assert!(transaction.commit().await?.returned.is_empty());
+    client.close().await?;
+    names.iter().try_for_each(|name| stage.expect(name, 1))
+}
+
 /// `stated` is the queue `results`, if the topology has it.
 pub(super) async fn commit_20_acks_with_results(
     stage: Stage,

@@ -313,10 +313,18 @@ pub(super) fn rows() -> Vec<Row> {
             .sends(PUBLISHER)
             .sends("20 basic.publish")
             .peak_channels(1),
+        // One question for the type of the queue serves all commits.
         row!(client::begin_20_transactions, 2)
-            .round_trips(SELECT + 20 * COMMIT)
+            .round_trips(SUBSCRIBE + SELECT + 20 * COMMIT)
+            .sends("channel.open, basic.qos, basic.consume, channel.close-ok")
             .sends("channel.open, tx.select, 40 basic.publish, 20 tx.commit")
             .peak_channels(1),
+        // A commit asks about eight queues at most.
+        row!(client::commit_into_100_queues_of_others)
+            .round_trips(8 * SUBSCRIBE + SELECT + COMMIT)
+            .sends("8 channel.open, 8 basic.qos, 8 basic.consume, 8 channel.close-ok")
+            .sends("channel.open, tx.select, 100 basic.publish, tx.commit")
+            .peak_channels(2),
         row!(
             client::commit_20_acks_with_results,
             Some(results().queue_type(Classic))

@@ -127,7 +127,7 @@ impl Meter {
         *self.price.methods.entry(method.to_string()).or_default() += 1;
         match method {
             MethodId::CHANNEL_OPEN => self.channels += 1,
-            MethodId::CHANNEL_CLOSE => self.channels -= 1,
+            MethodId::CHANNEL_CLOSE | MethodId::CHANNEL_CLOSE_OK => self.channels -= 1,
             _ => {}
         }
         self.price.peak_channels = self.price.peak_channels.max(self.channels);

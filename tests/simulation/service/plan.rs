@@ -348,7 +348,10 @@ impl Plan {
     /// For how many queues a transaction may wait until the broker has told their types. A client
     /// asks about one at a time.
     pub(super) fn type_questions(&self) -> u64 {
-        let is_asked = |queue: &&Queue| !queue.names_its_type && !queue.is_foreign;
+        let is_asked = |queue: &&Queue| match queue.is_foreign {
+            true => queue.route == Route::Default,
+            false => !queue.names_its_type,
+        };
         self.queues.iter().filter(is_asked).count() as u64
     }
 

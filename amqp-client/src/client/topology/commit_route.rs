@@ -25,12 +25,37 @@ pub(in crate::client) enum CommitRoute {
     StatedQuorum,
 }
 
+/// The queues whose types count for a route.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::client) enum Scope {
+    Topology,
+    /// Also a queue that a message names as its key on the default exchange. This is only for a
+    /// commit that would be a transaction on an unknown route. Any other would lose its confirms to
+    /// the answer "classic", and a full queue could then reject a result whose ack takes effect.
+    NamedQueues,
+}
+
+/// A queue whose type could change a route.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) enum Unasked {
+    /// Has the local name.
+    InTopology(ShortStr<'static>),
+    Named(ShortStr<'static>),
+}
+
+impl Unasked {
+    pub(super) fn name(&self) -> &ShortStr<'static> {
+        match self {
+            Unasked::InTopology(name) | Unasked::Named(name) => name,
+        }
+    }
+}
+
 /// The route of one message, as far as it is known without a question.
 #[derive(Clone)]
 pub(super) struct Lookup {
     pub(super) route: CommitRoute,
-    /// The local name of a queue whose type could change the route.
-    pub(super) unasked: Option<ShortStr<'static>>,
+    pub(super) unasked: Option<Unasked>,
 }
 
 impl CommitRoute {
@@ -43,17 +68,22 @@ impl CommitRoute {
             Some(QueueType::Quorum) => Some(CommitRoute::StatedQuorum),
             Some(_) => Some(CommitRoute::NoQuorum),
             None if is_never_quorum => Some(CommitRoute::NoQuorum),
-            None => Some(match queue.type_answer? {
-                TypeAnswer::Named(QueueType::Quorum) => CommitRoute::AnsweredQuorum,
-                TypeAnswer::Named(_) => CommitRoute::NoQuorum,
-                TypeAnswer::Withheld => CommitRoute::Unknown,
-            }),
+            None => queue.type_answer.map(CommitRoute::of_answer),
+        }
+    }
+
+    fn of_answer(answer: TypeAnswer) -> Self {
+        match answer {
+            TypeAnswer::Named(QueueType::Quorum) => CommitRoute::AnsweredQuorum,
+            TypeAnswer::Named(_) => CommitRoute::NoQuorum,
+            TypeAnswer::Withheld => CommitRoute::Unknown,
         }
     }
 }
 
 impl Lookup {
-    pub(super) fn of(message: &Envelope<'_>, record: &Record) -> Self {
+    pub(super) fn of(message: &Envelope<'_>, record: &Record, scope: Scope) -> Self {
+        let asks_by_name = scope == Scope::NamedQueues && message.exchange.is_empty();
         let mut route = None;
         let mut unasked = None;
         for (queue, found) in Destinations::of(message, record).queues() {
@@ -63,14 +93,20 @@ impl Lookup {
                 (None, Key::Queue(name)) if name.as_bytes().starts_with(b"amq.") => {
                     Some(CommitRoute::NoQuorum)
                 }
+                (None, Key::Queue(name)) if asks_by_name && !name.is_empty() => {
+                    record.foreign_type(name).map(CommitRoute::of_answer)
+                }
                 (None, _) => Some(CommitRoute::Unknown),
             };
             // An alternate exchange, for example, does not show where the message usually goes.
             if found == Match::Unlikely && known != Some(CommitRoute::StatedQuorum) {
                 continue;
             }
-            if let (None, Key::Queue(local)) = (known, queue) {
-                unasked.get_or_insert(local.clone());
+            if let (None, Key::Queue(name)) = (known, queue) {
+                unasked.get_or_insert(match record.get(queue) {
+                    Some(_) => Unasked::InTopology(name.clone()),
+                    None => Unasked::Named(name.clone()),
+                });
             }
             route = route.max(known.or(Some(CommitRoute::Unknown)));
         }

@@ -19,19 +19,23 @@ pub(super) const EXAMPLES: &[&str] = &[
     "4.3,quorum,full-briefly,direct,exchange,single,calm",
     "4.3,quorum,full-briefly,direct,untyped,several,calm",
     "4.0,quorum,full-long,fanout,nothing,consume-tx,single",
+    "4.3,quorum,full-briefly,by-name,nothing,transaction,several",
+    // What the answer about a named queue would break.
+    "4.3,classic,full,by-name,nothing,consume-tx",
     // What confirms would break.
+    "4.3,classic,by-name,nothing,transaction,several,crashes",
     "4.3,classic,direct,passive,several,crashes",
     "4.3,classic,direct,exchange,transaction,several,crashes",
 ];
 
 pub(super) fn broken(world: World, client: &Outcome) -> Option<Harm> {
-    let knows_quorum = world.gets_confirms() && world.states_queues();
+    let knows_quorum = world.gets_confirms() && world.knows_type();
 
     if world.gets_confirms() && !client.lost.is_empty() {
         Some(Harm::LosesMessages)
     } else if !client.misreported.is_empty() {
         Some(Harm::Misreports)
-    } else if knows_quorum && !client.sidelined.is_empty() {
+    } else if awaits_target(world) && !client.sidelined.is_empty() {
         Some(Harm::Sidelines)
     } else if knows_quorum && !may_tear(world) && !client.torn.is_empty() {
         Some(Harm::Tears)
@@ -42,6 +46,12 @@ pub(super) fn broken(world: World, client: &Outcome) -> Option<Harm> {
     } else {
         None
     }
+}
+
+/// Whether a message with a confirm waits for its queue, and is not handed back.
+fn awaits_target(world: World) -> bool {
+    let is_restored = world.states_queues() || !world.goes_missing();
+    world.gets_confirms() && is_restored
 }
 
 fn may_tear(world: World) -> bool {

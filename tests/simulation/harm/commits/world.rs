@@ -89,9 +89,20 @@ impl World {
         matches!(self.stated, Stated::All | Stated::Passive | Stated::Untyped)
     }
 
+    /// Whether the client knows the type of the target, from its topology or from the broker.
+    pub(super) fn knows_type(self) -> bool {
+        self.states_queues() || self.asks_by_name()
+    }
+
+    /// Whether only the routing key tells the client which queue to ask about.
+    fn asks_by_name(self) -> bool {
+        (self.route, self.stated) == (Route::ByName, Stated::Nothing)
+            && (self.interface, self.size) == (Interface::Transaction, Size::Several)
+    }
+
     /// Whether the guide says that `Client` uses confirms in place of the broker's transaction.
     pub(crate) fn gets_confirms(self) -> bool {
-        if self.states_queues() {
+        if self.knows_type() {
             self.kind == Kind::Quorum
         } else {
             self.interface == Interface::ConsumeTx || self.size == Size::Single
@@ -102,6 +113,7 @@ impl World {
     fn makes_sense(self) -> bool {
         let is_healthy = self.target == Target::Healthy;
         let route_fits = match self.route {
+            Route::ByName if self.asks_by_name() => true,
             Route::ByName => self.stated != Stated::Exchange && self.event == Event::Calm,
             Route::Direct => true,
             // The broker tells nobody that one of several queues is missing.
@@ -110,7 +122,7 @@ impl World {
         };
         let event_fits = match self.event {
             Event::Calm => true,
-            _ if self.stated == Stated::Nothing => false,
+            _ if self.stated == Stated::Nothing && !self.asks_by_name() => false,
             Event::BadHeader | Event::Cuts | Event::Crashes | Event::EarlyCuts => is_healthy,
             Event::Timeout => {
                 let is_brief = matches!(self.target, Target::FullBriefly | Target::Replaced);

@@ -68,19 +68,27 @@ fn kind_of(result: Result<amqp_client::Committed, CommitError>) -> Kind {
 }
 
 async fn kind_of_transaction(broker: &Broker, client: &Client, count: usize) -> Kind {
+    kind_of_publishes(broker, client, &vec![("x", ""); count]).await
+}
+
+/// Publishes one message with each exchange and routing key.
+async fn kind_of_publishes(broker: &Broker, client: &Client, routes: &[(&str, &str)]) -> Kind {
     broker.on_publish(None).nack().once();
     let mut transaction = client.transaction();
-    for _ in 0..count {
-        transaction.publish("x", "", message("")).await.unwrap();
+    for &(exchange, key) in routes {
+        transaction
+            .publish(exchange, key, message(""))
+            .await
+            .unwrap();
     }
     kind_of(transaction.commit().await)
 }
 
-async fn kind_of_relay(broker: &Broker, client: &Client) -> Kind {
+async fn kind_of_relay(broker: &Broker, client: &Client, exchange: &str) -> Kind {
     assert!(broker.queue("in").put("7"));
     broker.on_publish(None).nack().once();
     let mut jobs = client.consume_tx(Consume::new("in")).await.unwrap();
-    kind_of(forward(&mut jobs, "x", "").await.commit(Ack).await)
+    kind_of(forward(&mut jobs, exchange, "out").await.commit(Ack).await)
 }
 
 #[tokio::test(start_paused = true)]
@@ -117,9 +125,78 @@ async fn the_topology_and_the_answer_of_the_broker_choose_the_kind() {
         let kinds = [
             kind_of_transaction(&broker, &client, 1).await,
             kind_of_transaction(&broker, &client, 2).await,
-            kind_of_relay(&broker, &client).await,
+            kind_of_relay(&broker, &client, "x").await,
         ];
         assert_eq!(kinds, expected, "row {row}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_transaction_of_several_messages_goes_by_the_type_of_a_queue_that_it_names() {
+    let by_name = ("", "out");
+    for (out, user, password, of_several) in [
+        (Quorum, "guest", "guest", Confirms),
+        (Classic, "guest", "guest", Transaction),
+        (Classic, "writer", "secret", Transaction),
+    ] {
+        let broker = broker_with(out).await;
+        let options = ConnectOptions::new().credentials(user, password);
+        let client = client_of(&broker, options, Topology::new()).await;
+        let kinds = [
+            kind_of_publishes(&broker, &client, &[by_name; 2]).await,
+            // The client has the answer by now.
+            kind_of_publishes(&broker, &client, &[by_name]).await,
+            kind_of_relay(&broker, &client, "").await,
+        ];
+        let unknown = ConfirmsOnUnknownRoute;
+        assert_eq!(kinds, [of_several, unknown, unknown], "{out:?}, {user}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_named_quorum_queue_counts_wherever_its_message_stands() {
+    for (routes, expected) in [
+        ([("", "out"), ("", "in")], Confirms),
+        ([("", "in"), ("", "out")], Confirms),
+        // A repeat through `x` could leave copies in queues that the client does not know.
+        ([("x", ""), ("", "out")], ConfirmsOnUnknownRoute),
+    ] {
+        let broker = broker_with(Quorum).await;
+        let client = client_of(&broker, ConnectOptions::new(), Topology::new()).await;
+        let kind = kind_of_publishes(&broker, &client, &routes).await;
+        assert_eq!(kind, expected, "{routes:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_named_queue_that_was_missing_is_asked_again() {
+    for occasion in ["never made", "returned", "reconnect"] {
+        let broker = broker_with(Classic).await;
+        let client = client_of(&broker, ConnectOptions::new(), Topology::new()).await;
+        let commit = async |is_mandatory: bool| {
+            let mut transaction = client.transaction();
+            if !is_mandatory {
+                transaction = transaction.not_mandatory();
+            }
+            for _ in 0..2 {
+                transaction.publish("", "out", message("")).await.unwrap();
+            }
+            drop(transaction.commit().await.unwrap());
+        };
+        if occasion != "never made" {
+            commit(true).await;
+        }
+        broker.queue("out").delete();
+        commit(occasion == "returned").await;
+        if occasion == "reconnect" {
+            reconnected(&client, || cut(&broker)).await;
+        }
+
+        let operator = client_of(&broker, ConnectOptions::new(), Topology::new()).await;
+        let quorum = Topology::new().queue(queue("out").queue_type(Quorum));
+        operator.declare(quorum).await.unwrap();
+        let kind = kind_of_publishes(&broker, &client, &[("", "out"); 2]).await;
+        assert_eq!(kind, Confirms, "{occasion}");
     }
 }
 
@@ -128,7 +205,7 @@ async fn a_relay_without_a_free_channel_keeps_its_transaction() {
     let broker = broker_with(Classic).await;
     let options = ConnectOptions::new().channel_max(1);
     let client = client_of(&broker, options, exchange()).await;
-    assert_eq!(kind_of_relay(&broker, &client).await, Transaction);
+    assert_eq!(kind_of_relay(&broker, &client, "x").await, Transaction);
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,3 +5,4 @@ mod confirmed_commits;
 mod consume_tx;
 mod full_queues;
 mod size_limit;
+mod type_questions;

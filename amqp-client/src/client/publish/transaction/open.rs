@@ -6,7 +6,8 @@
 //!
 //! Two kinds of message need a confirm only for the time being: one on an unknown route until a
 //! second follows, and those for a quorum queue that is not stated until there are too many to keep.
-//! They then go to the channel after all.
+//! They then go to the channel after all. Before a message on an unknown route loses its confirm in
+//! that way, the client asks for the type of the queue that it names, if it names one.
 
 use std::future::{poll_fn, ready};
 use std::sync::Arc;
@@ -24,8 +25,9 @@ use crate::client::publish::publisher::Publisher;
 use crate::client::publish::state::PublishState;
 use crate::client::session::connections::Route;
 use crate::client::session::pool::{Pool, PublishChannel};
-use crate::client::topology::commit_route::CommitRoute;
+use crate::client::topology::commit_route::{CommitRoute, Scope};
 use crate::client::topology::hold_for::HoldFor;
+use crate::client::topology::questions::Questions;
 use crate::driver::{Patience, Yielding};
 use crate::error::{Closed, CommitError, Error, NotSent, UsageError};
 use crate::message::{IdOrigin, Publication};
@@ -46,6 +48,7 @@ pub(super) struct Open {
     held: Held,
     /// The route of all messages together.
     commit_route: CommitRoute,
+    questions: Questions,
     /// Whether there have been too many messages to keep.
     is_too_large: bool,
 }
@@ -79,6 +82,7 @@ impl Open {
             limited: Part::without_acks(broker),
             held: Held::default(),
             commit_route: CommitRoute::default(),
+            questions: Questions::default(),
             is_too_large: false,
         })
     }
@@ -112,15 +116,7 @@ impl Open {
         publication: &Publication,
         origin: IdOrigin,
     ) -> Result<(), FailureReason> {
-        let earlier = if self.is_empty() {
-            CommitRoute::default()
-        } else {
-            self.commit_route
-        };
-        let route = match earlier {
-            CommitRoute::StatedQuorum => earlier,
-            _ => earlier.max(client.topology.commit_route(publication).await),
-        };
+        let route = self.route_with(client, publication).await;
         self.is_too_large = !self.is_empty() && (self.is_too_large || self.held.is_full());
 
         if self.needs_confirms(route, 1) {
@@ -131,6 +127,26 @@ impl Open {
         }
         self.commit_route = route;
         Ok(())
+    }
+
+    /// Returns the route of all messages together, if `new` joins them.
+    async fn route_with(&mut self, client: &PublishState, new: &Publication) -> CommitRoute {
+        let topology = &client.topology;
+        let is_second = self.sent.is_empty() && self.held.messages().len() == 1;
+        let (earlier, scope) = match (self.commit_route, self.held.messages().front()) {
+            _ if self.is_empty() => {
+                self.questions = Questions::default();
+                (CommitRoute::default(), Scope::Topology)
+            }
+            (CommitRoute::StatedQuorum, _) => return CommitRoute::StatedQuorum,
+            (CommitRoute::Unknown, Some(first)) if is_second => {
+                let (first, scope) = (&first.publication, Scope::NamedQueues);
+                let route = topology.commit_route(first, scope, &mut self.questions);
+                (route.await, scope)
+            }
+            (route, _) => (route, Scope::NamedQueues),
+        };
+        earlier.max(topology.commit_route(new, scope, &mut self.questions).await)
     }
 
     /// Whether the kept messages and `further` ones get confirms, if all together have this route.
@@ -318,13 +334,26 @@ impl Commit {
         is_sent.store(true, Ordering::Relaxed);
         let mut committed = (self.open.commit(&self.publisher.client, &Held::default())).await?;
         self.open.channel = None;
-        let rest = commit.send(Policy::COMMIT, None).await;
+        let rest = commit.send(self.policy(&held[0]), None).await;
         let rest = rest.map_err(|failed| match has_earlier {
             true => failed.error.after_partial_effect(),
             false => failed.error,
         })?;
         committed.returned.extend(rest.returned);
         Ok(committed)
+    }
+
+    /// The publisher judges a route by the topology alone, so it would not repeat a message that a
+    /// named queue has rejected.
+    fn policy(&self, held: &Held) -> Policy {
+        let topology = &self.publisher.client.topology;
+        let is_known = |message| topology.knows_named_route(message);
+        match self.open.commit_route {
+            CommitRoute::AnsweredQuorum if held.publications().all(is_known) => {
+                Policy::COMMIT_ON_KNOWN_ROUTES
+            }
+            _ => Policy::COMMIT,
+        }
     }
 
     async fn look_for_room(&mut self, held: &Held) -> Result<(), CommitError> {

@@ -145,6 +145,7 @@ impl Plan {
 
     fn check_declared_route(&mut self, returned: &Envelope<'_>, now: Instant) -> bool {
         if returned.exchange.is_empty() {
+            self.record.forget_foreign_type(returned.routing_key);
             let queue: Option<Key> = self.record.queue_named(returned.routing_key.clone());
             return queue
                 .is_some_and(|queue| !self.is_unread_auto_delete(&queue) && self.check(&queue));

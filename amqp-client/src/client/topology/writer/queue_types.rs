@@ -6,14 +6,16 @@
 use std::sync::Arc;
 
 use amqp_codec::{MethodId, ShortStr};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::Writer;
 use crate::api::Consume;
+use crate::client::broker_errors::ErrorClass;
 use crate::client::session::connections::Route;
 use crate::client::session::pool::Pool;
-use crate::client::topology::commit_route::{CommitRoute, Lookup};
-use crate::client::topology::key::Key;
+use crate::client::session::quarantine::Suspect;
+use crate::client::topology::commit_route::{CommitRoute, Lookup, Scope, Unasked};
+use crate::client::topology::questions::Questions;
 use crate::client::topology::record::TypeAnswer;
 use crate::declare::{QueueType, StreamOffset};
 use crate::error::reason::{OtherQueue, Reason};
@@ -49,56 +51,89 @@ impl Writer {
         }
     }
 
-    /// Returns the route of a message. First asks, once for each connection, about each of its queues that the topology
-    /// has without a type. Is cancel safe.
+    /// Returns the route of a message. First asks about each of its queues whose type is unknown, as
+    /// far as `questions` allows. An answer lasts for the connection. Is cancel safe.
     pub(in crate::client) async fn commit_route(
         self: &Arc<Self>,
         publication: &Publication,
+        scope: Scope,
+        questions: &mut Questions,
     ) -> CommitRoute {
-        let lookup = self.look_up(publication);
-        if lookup.unasked.is_none() {
-            return lookup.route;
+        loop {
+            let Lookup { route, unasked } = self.look_up(publication, scope);
+            let Some(queue) = unasked else {
+                return route;
+            };
+            let deadline = self.connections.options.call_deadline();
+            let Some(within) = questions.admit(&queue, deadline) else {
+                return route;
+            };
+
+            // Other commits wait for their turn to ask, and the caller may not be polled meanwhile.
+            let writer = self.clone();
+            let began = Instant::now();
+            let ask = async move { timeout(within, writer.learn_type(&queue)).await };
+            _ = self.connections.runtime.spawn(ask).await;
+            questions.time_spent += began.elapsed();
         }
-        let within = self.connections.options.call_deadline();
-        // Other commits wait for their turn to ask, and the caller may not be polled meanwhile.
-        let writer = self.clone();
-        let message = publication.clone();
-        let ask = async move { timeout(within, writer.ask_about_route(&message)).await };
-        _ = self.connections.runtime.spawn(ask).await;
-        self.known_commit_route(publication)
     }
 
-    /// Like [`commit_route`](Self::commit_route), but asks nothing.
+    /// Returns the route of a message by the queues of the topology, and asks nothing.
     pub(in crate::client) fn known_commit_route(&self, publication: &Publication) -> CommitRoute {
-        self.look_up(publication).route
+        self.look_up(publication, Scope::Topology).route
     }
 
-    fn look_up(&self, publication: &Publication) -> Lookup {
+    /// Whether the route of a message is known, if the queues that it names count too.
+    pub(in crate::client) fn knows_named_route(&self, publication: &Publication) -> bool {
+        self.look_up(publication, Scope::NamedQueues).route != CommitRoute::Unknown
+    }
+
+    fn look_up(&self, publication: &Publication, scope: Scope) -> Lookup {
+        let routes = match scope {
+            Scope::Topology => &self.commit_routes,
+            Scope::NamedQueues => &self.named_routes,
+        };
         let record = &self.plan.lock().record;
-        self.commit_routes
-            .lock()
-            .get(publication, record, Lookup::of)
+        routes.lock().get(publication, record, |message, record| {
+            Lookup::of(message, record, scope)
+        })
     }
 
-    async fn ask_about_route(&self, publication: &Publication) {
-        let _turn = self.asking.lock().await;
-        while let Some(queue) = self.look_up(publication).unasked
-            && let Some(answer) = self.ask_about_queue(&queue).await
-        {
-            self.update(|plan, _| plan.record.note_answer(&Key::Queue(queue), answer));
+    async fn learn_type(&self, queue: &Unasked) {
+        // If each commit names another queue, a turn would let only one of them run at a time.
+        let _turn = match queue {
+            Unasked::InTopology(_) => Some(self.asking.lock().await),
+            Unasked::Named(_) => None,
+        };
+        let name = queue.name();
+        let has_answer = self.queue(name, |node| node.type_answer).is_some();
+        if !has_answer && let Some(answer) = self.ask_about_queue(queue).await {
+            self.update(|plan, _| plan.record.note_answer(name, answer));
         }
     }
 
-    /// Returns `None` if there is no answer. The question waits for no connection and no channel.
-    async fn ask_about_queue(&self, local: &ShortStr<'static>) -> Option<TypeAnswer> {
+    /// Returns `None` if there is no answer to keep. The question waits for no reconnect and no
+    /// channel.
+    async fn ask_about_queue(&self, queue: &Unasked) -> Option<TypeAnswer> {
         let session = self.connections.open_session()?;
-        let reading = (MethodId::BASIC_CONSUME, local.clone());
-        let pool = self.connections.pool_of(&session, Route::Reading(&reading));
-        let pool = pool.await.filter(|pool| pool.has_free_channel())?;
-        match self.ask_queue_type(&pool, local).await {
-            Ok(named) => Some(named.map_or(TypeAnswer::Withheld, TypeAnswer::Named)),
-            Err(error) if error.kind() == ErrorKind::ChannelClosed => Some(TypeAnswer::Withheld),
-            Err(_) => None,
-        }
+        let suspect = Suspect::reading(&(MethodId::BASIC_CONSUME, queue.name().clone()));
+        // On the connection of the consumers, the answer could wait behind a slow one.
+        let route = match self.connections.quarantine.contains(&suspect) {
+            true => Route::SpareConnection,
+            false => Route::Publishing,
+        };
+        let pool = self.connections.pool_of(&session, route).await;
+        let pool = pool.filter(|pool| pool.has_free_channel())?;
+
+        let error = match self.ask_queue_type(&pool, queue.name()).await {
+            Ok(named) => return Some(named.map_or(TypeAnswer::Withheld, TypeAnswer::Named)),
+            Err(error) => error,
+        };
+        let lasts = match (queue, ErrorClass::of(&error)) {
+            (Unasked::InTopology(_), _) | (_, ErrorClass::Refused | ErrorClass::Locked) => true,
+            // Outside of the topology, nothing would tell the client that the queue is back.
+            (_, ErrorClass::Gone | ErrorClass::Unavailable | ErrorClass::Expired) => false,
+        };
+        (lasts && error.kind() == ErrorKind::ChannelClosed).then_some(TypeAnswer::Withheld)
     }
 }
