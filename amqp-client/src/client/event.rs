@@ -86,18 +86,18 @@ pub enum ClientEvent {
     ///   ended, or because the client could not save them.
     /// - The retention of a stream has removed unread messages.
     /// - A worker on a stream has stopped, and could not park a failed message.
-    /// - A durable queue of the topology has vanished, or a retry queue or parked queue that a worker
-    ///   has declared. A queue that is exclusive, auto-delete or declared with `expires` does not
-    ///   count, nor does one that [`Client::delete`](super::Client::delete) has deleted.
+    /// - A durable queue of the topology has vanished, or a retry queue or parked queue that a
+    ///   worker has declared. A queue that is exclusive, auto-delete or declared with `expires`
+    ///   does not count, nor does one that you [delete](super::Client::delete).
     /// - [`FireAndForget`](crate::client::FireAndForget) has sent a message for a queue that is not
     ///   restored, or whose binding is not.
     ///
     /// With `no_ack`, a delivery that follows the broker's cancel is dropped without this event,
     /// like the rest of its deleted queue.
     ///
-    /// The client reports a vanished queue once, when it next declares or checks that queue. It cannot
-    /// notice a deletion before its own first declaration, or if somebody else has already made the
-    /// queue again.
+    /// The client reports a vanished queue once, when it next declares or checks that queue. It
+    /// cannot notice a deletion before its own first declaration, or if somebody else has already
+    /// made the queue again.
     ///
     /// RabbitMQ's setting `relaxed_checks_on_redeclaration` lets you declare a quorum queue as
     /// classic. The client then still prefetches less when messages are near their delivery limit,

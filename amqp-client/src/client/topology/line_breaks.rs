@@ -1,7 +1,7 @@
 //! Refuses names with a CR or LF, as when a name was read from a file with its line end.
 //!
-//! RabbitMQ removes both where it declares, binds or deletes, but not from a publish, a consume or an
-//! argument. So each declaration would succeed, and a dead letter would miss its exchange or queue.
+//! RabbitMQ removes both where it declares, binds or deletes, but not from a publish, a consume or
+//! an argument. So each declaration would succeed, and a dead letter would miss its queue.
 
 use std::sync::Arc;
 

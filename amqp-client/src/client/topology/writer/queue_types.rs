@@ -51,8 +51,8 @@ impl Writer {
         }
     }
 
-    /// Returns the route of a message. First asks about each of its queues whose type is unknown, as
-    /// far as `questions` allows. An answer lasts for the connection. Is cancel safe.
+    /// Returns the route of a message. First asks about each of its queues whose type is unknown,
+    /// as far as `questions` allows. An answer lasts for the connection. Is cancel safe.
     pub(in crate::client) async fn commit_route(
         self: &Arc<Self>,
         publication: &Publication,
