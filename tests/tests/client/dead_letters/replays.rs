@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use amqp_client::QueueType::{Classic, Quorum};
 use amqp_client::prelude::*;
 use amqp_test_support::wait;
+use amqp_tests::proxy::{Faults, Plan};
 
 use crate::fixtures::queue::{Queue, Running, Seen, Stage, number, sorted};
 
@@ -18,6 +19,8 @@ on_each_stage!(
     a_look_pushes_no_dead_letter_over_a_limit_in_bytes,
     a_look_drops_no_dead_letter_under_a_limit_of_zero,
     a_look_shows_each_rejected_message_once,
+    a_look_beside_another_reader_copies_nothing,
+    the_filter_sees_each_of_equal_messages,
     a_look_at_a_queue_of_unknown_type_costs_one_delivery_at_most,
 );
 
@@ -153,24 +156,21 @@ async fn a_look_shows_each_message_once_whatever_its_priority(stage: Stage) {
     }
 }
 
-/// Before RabbitMQ 4.3, a dead letter shows no count, so the client has to know the limit.
+/// No message shows that limit, so the client has to know it.
 async fn a_look_drops_no_dead_letter_under_a_limit_of_zero(stage: Stage) {
     let dead = Queue::with(stage, Quorum, |queue| queue.delivery_limit(0)).await;
     // The second cannot be told from the first.
     let numbers = [0, 0, 1, 2, 3];
     let messages = numbers.map(|number| Message::new(number.to_string()).message_id("same"));
     dead_letter(stage, &dead, messages.into(), 1).await;
-    let client = match stage.version {
-        amqp_tests::Version::V4_3 => dead.client().await,
-        _ => dead.client_that_knows().await,
-    };
+    let client = dead.client_that_knows().await;
     for _ in 0..3 {
         assert_eq!(look(&dead, &client).await, numbers);
     }
     assert_eq!(client.metrics().losses, 0);
 }
 
-/// The message that tries the limit comes at once, or behind those that have gone back before.
+/// On RabbitMQ 4.3, a count of 1 needs no copy.
 async fn a_look_shows_each_rejected_message_once(stage: Stage) {
     for has_gone_back in [false, true] {
         let dead = Queue::new(stage, Quorum).await;
@@ -193,6 +193,52 @@ async fn a_look_shows_each_rejected_message_once(stage: Stage) {
             assert_eq!(client.metrics().published.confirmed, 0);
         }
     }
+}
+
+async fn a_look_beside_another_reader_copies_nothing(stage: Stage) {
+    let dead = Queue::new(stage, Quorum).await;
+    let message = |number: u32| Message::new(number.to_string());
+    dead_letter(stage, &dead, (0..10).map(message).collect(), 1).await;
+    dead.proxy.plan_every(|_| Plan {
+        to_server: Faults::default().delay(Duration::from_millis(50)),
+        ..Plan::default()
+    });
+    let client = dead.client().await;
+
+    let begun = tokio::sync::Notify::new();
+    let look = |_: &amqp_client::proto::Delivery| {
+        begun.notify_one();
+        false
+    };
+    let read = async {
+        begun.notified().await;
+        let got = dead.operator.get(&dead.name).await.unwrap();
+        got.map(|got| got.delivery.ack().unwrap()).is_some()
+    };
+    let (listed, has_read) = tokio::join!(client.replay(&dead.name, &dead.name, look), read);
+    assert_eq!(listed.unwrap(), 0);
+    if stage.version == amqp_tests::Version::V4_3 {
+        assert_eq!(client.metrics().published.confirmed, 0);
+    }
+    dead.until_ready(10 - u32::from(has_read)).await;
+}
+
+async fn the_filter_sees_each_of_equal_messages(stage: Stage) {
+    let dead = Queue::new(stage, Quorum).await;
+    let target = Queue::new(stage, Classic).await;
+    let message = |tenant: i32| Message::new("0").header("tenant", tenant);
+    dead_letter(stage, &dead, (0..20).map(message).collect(), 1).await;
+    let client = dead.client().await;
+
+    let mut seen = Vec::new();
+    let choose = |message: &amqp_client::proto::Delivery| {
+        let tenant = message.header("tenant").and_then(|tenant| tenant.as_i64());
+        seen.extend(tenant);
+        tenant != Some(5)
+    };
+    let moved = client.replay(&dead.name, &target.name, choose).await;
+    assert_eq!(seen, Vec::from_iter(0..20));
+    assert_eq!(moved.unwrap(), 19);
 }
 
 /// A channel that closes discards the requeues beyond the first 32, and that counts as a failure.

@@ -57,11 +57,6 @@ impl Returning {
             is_too_large: false,
         }
     }
-
-    /// Whether the message has gone back to its queue before, so that its limit is above 0.
-    pub(in crate::client) fn has_survived(&self) -> bool {
-        self.counts.total > 0 && !self.is_new_dead_letter
-    }
 }
 
 impl From<&proto::Delivery> for Returning {
@@ -148,16 +143,6 @@ impl DeliveryLimit {
             false => self.or_default().min(1),
         };
         self.is_possible() && count.saturating_add(self.broker.counts_requeues.into()) > limit
-    }
-
-    /// Whether a listing requeues this message, although a limit of 0 from a policy would drop it. Since
-    /// RabbitMQ 4.3, that is each dead letter that was rejected once.
-    pub(in crate::client) fn listing_needs_limit_above_zero(&self, message: Returning) -> bool {
-        self.is_possible()
-            && !self.broker.counts_requeues
-            && message.is_new_dead_letter
-            && message.counts.total == 1
-            && self.how_to_give_back(Occasion::Listing, message) == GiveBack::Requeue
     }
 }
 

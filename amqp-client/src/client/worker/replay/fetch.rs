@@ -34,9 +34,6 @@ const BATCH_MIN: u16 = 4;
 /// went with it, and those would be sent twice.
 const BYTES_UNDER_WAY: usize = 512 << 10;
 
-/// A busy channel holds a requeue back, so that the first get can overtake it.
-const GETS_FOR_REQUEUED: usize = 2;
-
 /// A message, or the error for one that exceeds the client's own limit and stays with the broker.
 pub(super) type Fetched = Result<Delivery, Error>;
 
@@ -116,26 +113,6 @@ impl<'c> Fetcher<'c> {
         while self.receive_all().await.is_err() {}
         let all = self.arrived.drain(..).chain(self.reserve.drain(..));
         all.flatten().collect()
-    }
-
-    /// Requeues a message, and returns whether the queue has kept it. Only the length shows that,
-    /// because the message waits behind those that have gone back before.
-    pub(super) async fn try_requeue(&mut self, message: &Delivery) -> Result<bool, Error> {
-        // A consumer does not learn the length.
-        self.send_gets(self.uses_consumers.into()).await;
-        self.receive_all().await?;
-        message.requeue()?;
-        for _ in 0..GETS_FOR_REQUEUED {
-            let before = self.remaining;
-            self.send_gets(1).await;
-            if let Some(fetched) = self.receive().await? {
-                self.reserve.push_back(fetched);
-                if self.remaining >= before {
-                    return Ok(true);
-                }
-            }
-        }
-        Ok(false)
     }
 
     /// Waits until no get is under way.

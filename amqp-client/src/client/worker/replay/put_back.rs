@@ -12,11 +12,10 @@ use amqp_codec::{ShortStr, Value};
 use tokio::time::timeout;
 
 use super::ROUND_BYTES;
-use super::fetch::Fetcher;
 use crate::api::{self, Acker};
 use crate::client::consume::client_context::ConsumeState;
 use crate::client::consume::delivery_limit::republished_copy::SavedCopy;
-use crate::client::consume::delivery_limit::{DeliveryLimit, GiveBack, Occasion, Returning};
+use crate::client::consume::delivery_limit::{DeliveryLimit, GiveBack, Occasion};
 use crate::client::consume::safe_requeue::temporary_exchange::TemporaryExchange;
 use crate::client::publish::failure::{FailureReason, PublishFailure};
 use crate::client::publish::publisher::Publisher;
@@ -68,10 +67,6 @@ pub(super) struct Staying<'a> {
     publisher: Publisher,
     queue: ShortStr<'static>,
     limit: DeliveryLimit,
-    /// Whether it is known if the limit is 0.
-    knows_limit: bool,
-    /// The message that has tried the limit, until it comes again.
-    requeued: Option<api::Delivery>,
     replay: i32,
     /// The messages that still need a copy, oldest first.
     uncopied: Vec<api::Delivery>,
@@ -100,8 +95,6 @@ impl<'a> Staying<'a> {
             publisher: publisher.deadline(COPY_DEADLINE).attempts(COPY_ATTEMPTS),
             queue,
             limit,
-            knows_limit: false,
-            requeued: None,
             replay,
             uncopied: Vec::new(),
             refused: 0,
@@ -111,46 +104,6 @@ impl<'a> Staying<'a> {
             held: 0,
             uncopyable: Uncopyable::default(),
         }
-    }
-
-    /// Finds out whether the queue has a delivery limit of 0, before one of `messages` depends on it.
-    ///
-    /// To copy all rejected messages instead would push many out of a queue with a limit in bytes,
-    /// which looks the same. So one is requeued. If the queue drops it, it gets its copy too.
-    pub(super) async fn try_limit(
-        &mut self,
-        messages: &mut Vec<api::Delivery>,
-        fetcher: &mut Fetcher<'_>,
-    ) -> Result<(), Error> {
-        let has_survived = |message: &api::Delivery| Returning::from(&**message).has_survived();
-        self.knows_limit = self.knows_limit || messages.iter().any(has_survived);
-        if self.knows_limit {
-            return Ok(());
-        }
-        let is_in_doubt = |message: &api::Delivery| {
-            self.limit
-                .listing_needs_limit_above_zero((&**message).into())
-        };
-        let Some((index, message)) = messages.iter().enumerate().find(|it| is_in_doubt(it.1))
-        else {
-            return Ok(());
-        };
-
-        self.knows_limit = true;
-        match fetcher.try_requeue(message).await? {
-            true => self.requeued = Some(messages.remove(index)),
-            false => self.limit.facts.delivery_limit = Some(0),
-        }
-        Ok(())
-    }
-
-    /// Whether this is the message that has tried the limit, and has been offered already. To take
-    /// its twin for it does no harm.
-    pub(super) fn recognises(&mut self, message: &api::Delivery) -> bool {
-        let is_same = |requeued: &mut api::Delivery| {
-            message.message_id() == requeued.message_id() && message.body() == requeued.body()
-        };
-        self.requeued.take_if(is_same).is_some()
     }
 
     /// Fails if the broker neither confirms nor refuses a copy. Its message is then held.
