@@ -131,8 +131,17 @@ const OBSTRUCTED_SAVES: Family = Family {
     ..NARROW
 };
 
-const FAMILIES: [Family; 8] = [
+const SHARED_LISTINGS: Family = Family {
+    properties: &[Ordinary, Bytes, Limit0],
+    histories: &[RejectedUpstream],
+    interfaces: &[Listing],
+    events: &[Calm, SecondReader, SecondListing],
+    ..NARROW
+};
+
+const FAMILIES: [Family; 9] = [
     GENERAL,
+    SHARED_LISTINGS,
     TRANSACTIONS,
     POLLING,
     OUTAGES,
@@ -224,7 +233,7 @@ fn property_fits(world: World) -> bool {
 
 fn history_fits(world: World) -> bool {
     let properties: &[Property] = match world.history {
-        Fresh | DeadLettered => return true,
+        Fresh | DeadLettered | RejectedUpstream => return true,
         Lost1 => &[Limit1, Limit5, SingleActive],
         Lost3 => &[Ordinary, SingleActive, Expires, Bytes, Limit5],
         Lost5 => &[Limit5],
@@ -265,7 +274,7 @@ fn event_fits(world: World) -> bool {
         AllSlow => world.interface == Batches && world.property != Ttl,
         Replaced => is_consumer && matches!(world.property, Ordinary | AutoDelete),
         Pause => world.interface == Subscription,
-        Often => world.interface == Listing,
+        Often | SecondReader | SecondListing => world.interface == Listing,
         // Only a delivery limit gets a program past such a message.
         BadMessage => is_quorum && world.interface == Get,
     }

@@ -40,6 +40,7 @@ mod regressions;
 mod report;
 mod run;
 mod scene;
+mod second_reader;
 mod selection;
 mod verdict;
 mod with_client;

@@ -139,6 +139,17 @@ impl Node {
         Ok(())
     }
 
+    pub(crate) async fn connect_without_latency(&self) -> Result<Connection, Error> {
+        match &self.backend {
+            Backend::InMemory(broker) => {
+                let (client_end, broker_end) = duplex(LINK_BYTES);
+                broker.serve(broker_end);
+                Connection::open_over(client_end, ConnectOptions::new()).await
+            }
+            Backend::Real(rabbitmq) => Connection::open(rabbitmq.options.clone()).await,
+        }
+    }
+
     /// Opens a connection that breaks when `cut` is cancelled.
     pub(crate) async fn connect(
         &self,

@@ -61,7 +61,8 @@ impl Operator {
         self.declare(self.queue.declaration(), name).await?;
 
         let first = 0..PREFETCH.into();
-        let source = if self.world.history == History::DeadLettered {
+        let history = self.world.history;
+        let source = if matches!(history, History::DeadLettered | History::RejectedUpstream) {
             let upstream = self.queue.upstream();
             let declaration = QueueDeclare::new(&upstream)
                 .durable()
@@ -136,6 +137,9 @@ impl Operator {
         let mut consumer = channel.consume(consume).await?;
         let held: Vec<_> = (&mut consumer).take(PREFETCH.into()).try_collect().await?;
 
+        if self.world.history == History::RejectedUpstream {
+            held.iter().try_for_each(|message| message.reject())?;
+        }
         if matches!(self.world.history, History::Rejected3 | History::Trickling) {
             consumer.cancel().await?;
             for message in &held {

@@ -14,6 +14,7 @@ use tokio::time::sleep;
 use crate::Result;
 use crate::operator::id_of;
 use crate::process::{Failure, POLL_INTERVAL, Process};
+use crate::scene::Scene;
 use crate::words::{Interface, Stated};
 use crate::world::{BATCH_WAIT, PREFETCH, World};
 
@@ -40,7 +41,7 @@ pub(crate) async fn run(process: &Arc<Process>) -> Result {
         channel.queue_declare(queue.declaration()).await?;
     }
     for _ in 0..world.listings() {
-        list(&channel, &queue.name).await?;
+        list(&channel, &process.scene).await?;
     }
 
     match world.interface {
@@ -56,9 +57,10 @@ pub(crate) async fn run(process: &Arc<Process>) -> Result {
     Ok(connection.close().await?)
 }
 
-async fn list(channel: &Channel, queue: &str) -> Result {
+async fn list(channel: &Channel, scene: &Scene) -> Result {
     let mut held = Vec::new();
-    while let Some(got) = channel.get(queue).await? {
+    while let Some(got) = channel.get(&scene.queue.name).await? {
+        scene.event_has_come.cancel();
         held.push(got.delivery);
     }
     if let Some(last) = held.last() {

@@ -15,10 +15,12 @@ const PROMISES: &[&str] = &[
     "quorum,limit-5,no-dlx,all,lost-5,subscription,crash",
     "quorum,ordinary,no-dlx,nothing,lost-20,subscription,stop,300ms,full-access",
     "quorum,ordinary,no-dlx,nothing,dead-lettered,listing,often",
+    "quorum,limit-0,no-dlx,all,rejected-upstream,listing,calm",
     "quorum,ordinary,no-dlx,nothing,fresh,get,outage,full-access",
     "quorum,limit-2,no-dlx,policy,outage-4-cuts",
     // What they could easily break.
     "4.3,quorum,ttl,dlx-by-key,all,rejected-3,listing,calm",
+    "4.3,quorum,bytes,no-dlx,rejected-upstream,listing",
     "classic,auto-delete,no-dlx,nothing,fresh,batches,slow-call",
     "quorum,ordinary,no-dlx,all,lost-3,batches,calm",
     "quorum,expires,no-dlx,nothing,lost-3,subscription,pause",

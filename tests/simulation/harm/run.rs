@@ -18,7 +18,7 @@ use crate::queue::{MESSAGE_TTL, Queue};
 use crate::scene::Scene;
 use crate::words::{Access, Event, Instances, Interface, Property};
 use crate::world::World;
-use crate::{Result, obstacle, plain, with_client};
+use crate::{Result, obstacle, plain, second_reader, with_client};
 
 const STANDBY_DELAY: Duration = Duration::from_millis(100);
 const MOST_STARTS: u32 = 30;
@@ -75,6 +75,8 @@ impl Run {
         if world.instances == Instances::Standby {
             instances.push(tokio::spawn(self.supervise(scene.clone(), STANDBY_DELAY)));
         }
+
+        second_reader::run(scene).await?;
 
         let mut expected = 0..world.messages();
         let event = scene.event_has_come.cancelled();

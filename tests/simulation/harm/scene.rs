@@ -24,7 +24,7 @@ pub(crate) struct Scene {
     pub(crate) start: Instant,
     /// Stops all processes for good.
     pub(crate) end: CancellationToken,
-    /// Is cancelled in the first call for the marked message.
+    /// Is cancelled in the first call for the marked message, or when a listing shows a message.
     pub(crate) event_has_come: CancellationToken,
     /// In the order of their ends.
     pub(crate) calls: Mutex<Vec<Call>>,

@@ -16,7 +16,11 @@ pub(crate) async fn run(process: &Arc<Process>) -> Result {
     let queue = &process.scene.queue;
     let client = connect(process).await?;
     for _ in 0..world.listings() {
-        client.replay(&queue.name, &queue.dead(), |_| false).await?;
+        let look = |_: &_| {
+            process.scene.event_has_come.cancel();
+            false
+        };
+        client.replay(&queue.name, &queue.dead(), look).await?;
     }
 
     match world.interface {

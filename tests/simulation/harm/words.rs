@@ -97,6 +97,8 @@ words! {
         Rejected3 = "rejected-3",
         /// They have exceeded the delivery limit of another queue, and are its dead letters.
         DeadLettered = "dead-lettered",
+        /// They were rejected once in another queue, and are its dead letters.
+        RejectedUpstream = "rejected-upstream",
         /// Like `rejected-3`, and they come back one by one while the program is at a backlog.
         Trickling = "trickling",
     }
@@ -143,6 +145,10 @@ words! {
         Pause = "pause",
         /// The program lists the queue 22 times.
         Often = "often",
+        /// During the listing, another program gets three messages, and handles them.
+        SecondReader = "second-reader",
+        /// Another program lists the queue at the same time.
+        SecondListing = "second-listing",
         /// The handler's database is down for the first 30 seconds.
         Outage = "outage",
         /// An outage in which the program loses its connections.

@@ -209,7 +209,7 @@ impl History {
     pub(crate) fn failures(self) -> u32 {
         match self {
             Self::Fresh => 0,
-            Self::Lost1 => 1,
+            Self::Lost1 | Self::RejectedUpstream => 1,
             Self::Lost3 | Self::Rejected3 | Self::Trickling => 3,
             Self::Lost5 => 5,
             Self::Lost12 => 12,
