@@ -84,11 +84,15 @@ pub enum ClientEvent {
     ///   it had exceeded its [budget](crate::Consume::budget).
     /// - Messages have gone back to a quorum queue at its delivery limit, because their channel has
     ///   ended, or because the client could not save them.
+    /// - In an outage, the broker has taken back a message that a worker could not save, and the
+    ///   topology has neither its delivery limit nor its dead-letter queue. That is reported once
+    ///   for each outage.
     /// - The retention of a stream has removed unread messages.
     /// - A worker on a stream has stopped, and could not park a failed message.
     /// - A durable queue of the topology has vanished, or a retry queue or parked queue that a
     ///   worker has declared. A queue that is exclusive, auto-delete or declared with `expires`
     ///   does not count, nor does one that you [delete](super::Client::delete).
+    /// - A [replay](crate::Client::replay) may have pushed messages out of a full queue.
     /// - [`FireAndForget`](crate::client::FireAndForget) has sent a message for a queue that is not
     ///   restored, or whose binding is not.
     ///

@@ -226,13 +226,14 @@ pub(super) fn rows() -> Vec<Row> {
             .peak_channels(1),
         // A replay looks for its queue and asks for its type. On a second connection, it tries the
         // right to publish, declares the way back, and tries that too. Its rounds grow from 1 to
-        // 32 messages, and each is fetched while the one before is copied.
+        // 64 messages, and each is fetched while the one before is copied. The queue has no consumer,
+        // so the replay asks for its length after each of the 11 rounds, on a channel of its own.
         row!(client::replay_351_parked_messages)
             .round_trips(DECLARE + CONSUME + CONNECT + 2 * (SELECT + ROLLBACK))
             .round_trips(OPEN + DECLARE + BIND)
-            .round_trips(OPEN + GET + OPEN + 16 * CONFIRM + CLOSE)
+            .round_trips(OPEN + GET + OPEN + 11 * (CONFIRM + ASK_LENGTH) + CLOSE)
             .sends("connection.start-ok, connection.tune-ok, connection.open, connection.close")
-            .sends("5 channel.open, queue.declare, basic.qos, basic.consume, channel.close-ok")
+            .sends("6 channel.open, 12 queue.declare, basic.qos, basic.consume, channel.close-ok")
             .sends("2 tx.select, 2 basic.publish, 2 tx.rollback, exchange.declare, queue.bind")
             .sends(PUBLISHER)
             .sends("351 basic.get, 351 basic.publish, 351 basic.ack")

@@ -29,6 +29,8 @@ pub(in crate::client) struct QueueFacts {
     /// Whether it can hold dead letters or delayed retries. These count against the limits of a
     /// quorum queue, but not in the length that it reports.
     pub(in crate::client) hides_messages: Fact,
+    /// Whether it gives its messages a time to live.
+    pub(in crate::client) expires_messages: Fact,
     pub(in crate::client) single_active: Fact,
     pub(in crate::client) auto_delete: Fact,
     pub(in crate::client) consumer_timeout: Option<Duration>,
@@ -88,6 +90,7 @@ impl QueueFacts {
                 arguments.get_str("x-overflow") == Some("reject-publish"),
             ),
             hides_messages: Fact::stated(hides_messages),
+            expires_messages: Fact::stated(arguments.contains_key("x-message-ttl")),
             single_active: Fact::stated(single_active).or(if_checked),
             auto_delete: Fact::stated(method.auto_delete)
                 .or(if_checked)

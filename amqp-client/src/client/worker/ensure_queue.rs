@@ -16,7 +16,7 @@ use crate::client::event::NotDeclared;
 use crate::client::session::pool::Pool;
 use crate::client::topology::description::{Role, Topology};
 use crate::client::topology::undeclared::TopologyError;
-use crate::declare::QueueDeclare;
+use crate::declare::{QueueDeclare, QueueInfo};
 use crate::error::{Chain, Error};
 
 /// How long a queue for failed messages may hold up a worker's other messages. After its node was
@@ -103,9 +103,17 @@ pub(in crate::client) fn cause(error: &TopologyError) -> Option<&Error> {
 
 /// Fails if the queue does not exist. Since RabbitMQ 4.2.6 the question needs a right, so a refusal is no failure.
 pub(super) async fn check(client: &ConsumeState, queue: &str) -> Result<(), Error> {
+    inspect(client, queue).await.map(drop)
+}
+
+/// Like [`check`], and returns the broker's answer unless it has refused one.
+pub(super) async fn inspect(
+    client: &ConsumeState,
+    queue: &str,
+) -> Result<Option<QueueInfo>, Error> {
     match client.inspect(queue).await {
-        Err(error) if !is_refusal(&error) => Err(error),
-        _ => Ok(()),
+        Err(error) if is_refusal(&error) => Ok(None),
+        found => found.map(Some),
     }
 }
 

@@ -2,6 +2,7 @@
 //! `Client::replay` lists those messages or sends them back.
 
 mod delivery_counts;
+mod full_targets;
 mod listings;
 mod queue_arguments;
 pub(crate) mod replays;

@@ -316,10 +316,10 @@ async fn a_replay_that_fails_leaves_its_messages() {
 
 #[tokio::test]
 async fn a_replay_reads_a_round_and_its_gets_ahead_and_no_further() {
-    // A round has 32 messages or 8 MiB, and 32 gets or 512 KiB follow it.
+    // A round has 64 messages or 8 MiB, and 32 gets or 512 KiB follow it.
     for (size, count, most) in [
-        (10, 300, 32 + 32),
-        (200 << 10, 130, 32 + 2),
+        (10, 300, 64 + 32),
+        (200 << 10, 130, 41 + 2),
         (3 << 20, 15, 3 + 1),
     ] {
         let (broker, client) = crate::support::stage().await;

@@ -12,6 +12,15 @@ pub(super) enum ReplayError {
         source: Option<PublishFailure>,
     },
     #[error(
+        "the replay stopped after {moved} messages, because the queue {queue:?} has not grown by \
+         the next {copies}: it may be full, and have dropped its oldest messages"
+    )]
+    Shortfall {
+        queue: String,
+        moved: u64,
+        copies: usize,
+    },
+    #[error(
         "the replay stopped after {moved} messages, because the queue {queue:?} has not confirmed \
          the copy of a message that was not chosen"
     )]

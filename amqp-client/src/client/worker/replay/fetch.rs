@@ -19,9 +19,8 @@ use crate::client::consume::delivery_limit::republished_copy;
 use crate::client::publish::deadline::poll_once;
 use crate::error::{Error, ErrorKind};
 
-/// The most messages of a round, and the most gets that are under way. If large messages follow
-/// small ones, so many of them arrive.
-const ROUND_MESSAGES: usize = 32;
+/// The most gets that are under way. If large messages follow small ones, so many of them arrive.
+const GETS_MAX: usize = 32;
 
 /// The same for a consumer.
 const BATCH_MAX: u16 = 256;
@@ -41,6 +40,8 @@ pub(super) struct Fetcher<'c> {
     channel: &'c Channel,
     queue: ShortStr<'static>,
     pub(super) uses_consumers: bool,
+    /// How many round trips the replay needs to settle a round. Fetching one may take as many.
+    pub(super) trips_per_round: usize,
     gets: VecDeque<Boxed<'c, Result<Option<Got>, Error>>>,
     /// The messages that are here, but in no round yet.
     reserve: VecDeque<Fetched>,
@@ -65,6 +66,7 @@ impl<'c> Fetcher<'c> {
             channel,
             queue,
             uses_consumers: false,
+            trips_per_round: 1,
             gets: VecDeque::new(),
             reserve: VecDeque::new(),
             arrived: VecDeque::new(),
@@ -103,7 +105,7 @@ impl<'c> Fetcher<'c> {
                 break;
             }
         }
-        self.round_len = (2 * self.arrived.len()).clamp(1, ROUND_MESSAGES);
+        self.round_len = (2 * self.arrived.len()).clamp(1, self.trips_per_round * GETS_MAX);
         Ok(())
     }
 
@@ -136,7 +138,8 @@ impl<'c> Fetcher<'c> {
         }
 
         if !takes_batch {
-            self.send_gets(count.min(self.round_len)).await;
+            self.send_gets(count.min(self.round_len).min(GETS_MAX))
+                .await;
         }
         let fetched = self.receive().await?;
         self.reserve.extend(fetched);
