@@ -138,8 +138,8 @@ impl<'c> Fetcher<'c> {
         }
 
         if !takes_batch {
-            self.send_gets(count.min(self.round_len).min(GETS_MAX))
-                .await;
+            let gets = count.min(self.round_len).min(GETS_MAX);
+            self.send_gets(gets).await;
         }
         let fetched = self.receive().await?;
         self.reserve.extend(fetched);
