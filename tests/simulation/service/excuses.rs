@@ -66,6 +66,19 @@ impl<'a> Excuses<'a> {
         }
     }
 
+    /// For a replay that fails because its queue has not grown.
+    pub(super) fn shortfall(&self, queue: usize) -> Option<Excuse> {
+        first! {
+            // A queue that drops its head looks like one that somebody reads with basic.get.
+            "shortfall beside a getter" if self.has_getter(queue);
+        }
+    }
+
+    fn has_getter(&self, queue: usize) -> bool {
+        let mut roles = self.plan.services.iter().flatten();
+        roles.any(|role| matches!(role, Role::Getter(read) if *read == queue))
+    }
+
     /// For a commit of `count` messages that the client has not sent. `last_commit` tells when the
     /// last one on its channel began.
     pub(super) fn unsent_commit(
@@ -453,6 +466,10 @@ impl<'a> Excuses<'a> {
     fn repeated_delivery(&self, entry: &Entry, delivery: &Transfer) -> Option<Excuse> {
         let is_parked: bool =
             entry.queue.is_some() && self.ledger.channels[delivery.channel].reads.is_empty();
+        let meets_shortfall = |queue: usize| {
+            let mut reports = self.ledger.queues[queue].reported_losses.iter();
+            self.has_getter(queue) && reports.any(|(_, at)| delivery.span.contains(at))
+        };
         let may_be_no_stream =
             |queue: &Queue| queue.kind == Kind::Stream && self.plan.hides_type_of(queue);
         let has_successor: bool = entry
@@ -471,6 +488,9 @@ impl<'a> Excuses<'a> {
                 if delivery.answer.is_none() && self.ends_with_another_connection(delivery);
             // The broker stores the results and withholds a confirm. A stop does not wait for ever.
             "copy for a result's late confirm at a stop" if self.outwaits_stop(entry, delivery);
+            // The queue may have dropped the copies of that round, so their originals stay.
+            "copy after a shortfall beside a getter"
+                if is_parked && entry.queue.is_some_and(meets_shortfall);
             // A close does not wait until a replay has acked what it has published.
             "NOT FORCED: copy from a replay during a close"
                 if is_parked && delivery.answer != Some(Answer::Ack)

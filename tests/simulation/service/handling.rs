@@ -183,6 +183,12 @@ async fn replay(user: &mut User, queue: usize) {
             client.replay_parked(&planned.name),
         )
         .await;
+    if let Some(Err(error)) = &moved
+        && error.to_string().contains("has not grown")
+        && stage.excuses(|excuses| excuses.shortfall(queue))
+    {
+        return;
+    }
     // A client that cannot ask for the type of a queue does not replay what may be from a stream.
     let may_refuse = planned.is_shovelled && stage.plan.hides_type_of(planned);
     if !may_refuse && user.value("replay", moved) > Some(0) {
