@@ -122,6 +122,17 @@ pub(crate) static PRICES: &[Price] = &[
         }),
     },
     Price {
+        name: "dropped-get-in-alarm",
+        reason: "In an alarm, the copy of a dropped delivery of `get` comes too late, or without its \
+                 keys. If the delivery did not count then, a bad message would stop the reader that \
+                 could end the alarm.",
+        harms: &[Harm::LosesMessages, Harm::LosesDeadLetters],
+        worlds: Worlds::Reading(|world| {
+            let is_dropped = world.interface == Interface::Get && world.event == Event::Outage;
+            is_dropped && world.obstacle == Obstacle::Alarm
+        }),
+    },
+    Price {
         name: "get-waits-for-save",
         reason: "A get waits for the save of the delivery that was dropped before it, and in an \
                  alarm that save waits until its deadline. A bad message looks like a good one.",
