@@ -86,7 +86,7 @@ pub enum ClientEvent {
     ///   ended, or because the client could not save them.
     /// - In an outage, the broker has taken back a message that a worker could not save, and the
     ///   topology has neither its delivery limit nor its dead-letter queue. That is reported once
-    ///   for each outage.
+    ///   for each outage, apart from each message that reaches the default limit.
     /// - The retention of a stream has removed unread messages.
     /// - A worker on a stream has stopped, and could not park a failed message.
     /// - A durable queue of the topology has vanished, or a retry queue or parked queue that a

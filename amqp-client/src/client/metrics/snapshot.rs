@@ -62,7 +62,7 @@ pub struct Metrics {
     pub duplicates: u64,
     /// The number of reconnects.
     pub reconnects: u64,
-    /// How often a subscription or worker has lost messages, or may have: the number of
+    /// How often the client has seen that messages are lost, or may be: the number of
     /// [`MessagesLost`](crate::client::ClientEvent::MessagesLost) events.
     pub losses: u64,
 }

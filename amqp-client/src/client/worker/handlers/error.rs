@@ -63,15 +63,16 @@ impl HandlerError {
     /// The broker takes the waiting messages back at a lost connection or at its consumer timeout,
     /// and a quorum queue can count that against their delivery limit. The worker then holds only
     /// one message until the outage is over, which keeps a queue with `expires` alive. If your
-    /// topology gives the queue a single active consumer, the worker keeps its whole prefetch up to
-    /// half of the limit.
+    /// topology gives the queue a single active consumer, the worker keeps its whole prefetch, and
+    /// thus the order, up to half of the limit.
     ///
     /// Each further interruption can move that one message behind the other returned ones. When two
     /// have counted against it, the worker
     /// [saves a copy](crate::guide::losses#messages-that-a-requeue-would-drop) at the end of the
     /// queue. If your topology has the limit, the worker waits with that until half of the limit.
-    /// With a single active consumer in your topology, it waits until the last delivery, to keep the
-    /// order. Without a dead-letter exchange that is one earlier, because the last would be parked.
+    /// With a single active consumer in your topology, it waits until the last delivery, so a
+    /// prefetch of 1 keeps the order that long. Without a dead-letter exchange it saves one delivery
+    /// earlier, because the last would be parked.
     ///
     /// If a full queue refuses the copy, the worker tries again after each call. **If the queue can
     /// stay full, or your user may not make that copy, give it a dead-letter exchange.** Otherwise a

@@ -13,7 +13,9 @@ pub(super) enum ReplayError {
     },
     #[error(
         "the replay stopped after {moved} messages, because the queue {queue:?} has not grown by \
-         the next {copies}: it may be full, and have dropped its oldest messages"
+         the next {copies}: it may be full, and have dropped its oldest messages; if it has a \
+         length limit, state that in the topology or set the overflow `reject-publish` before you \
+         replay again"
     )]
     Shortfall {
         queue: String,
