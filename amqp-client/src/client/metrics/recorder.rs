@@ -47,6 +47,9 @@ const PERIOD: Duration = Duration::from_secs(10);
 /// retries pause no longer.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
+/// A publish that fails sooner, as on a publisher that has stopped, has not waited for the broker.
+const SHORTEST_WAIT: Duration = Duration::from_millis(100);
+
 impl Recorder {
     pub(in crate::client) fn new() -> Self {
         let recent = RecentLatencies {
@@ -258,7 +261,9 @@ impl State {
 
     #[cold]
     fn record_unanswered(&mut self, began: Instant, time: Duration) {
-        self.unanswered = Some(self.waiting_since(began)..began + time);
+        if time >= SHORTEST_WAIT {
+            self.unanswered = Some(self.waiting_since(began)..began + time);
+        }
     }
 
     /// Stops counting a publish as in flight.

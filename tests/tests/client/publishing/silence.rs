@@ -192,3 +192,21 @@ async fn the_delay_after_a_nack_is_no_silence() {
     tokio::join!(batch.finish(), check);
     assert!(nacks.times_applied() > 4);
 }
+
+#[tokio::test(start_paused = true)]
+async fn publishes_that_fail_at_once_begin_no_silence() {
+    let (broker, client) = with_queues().await;
+    let stopped = client.publisher().ordered();
+    for _ in 0..5 {
+        let failed = stopped.publish("", "nowhere", message("tea")).await;
+        failed.unwrap_err();
+        sleep(5 * SECOND).await;
+    }
+
+    let _late = broker.on_publish(None).delay(SECOND).always();
+    let check = async {
+        sleep(SECOND / 2).await;
+        assert!(client.health().is_ready(), "{}", client.health());
+    };
+    tokio::join!(send(&client, Way::Calls, 30 * SECOND, QUEUES), check);
+}
