@@ -6,6 +6,8 @@ use std::time::Duration;
 use amqp_broker::{Broker, Version};
 use amqp_client::Overflow;
 use amqp_client::prelude::*;
+use amqp_test_support::account::Account;
+use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use crate::support::*;
@@ -63,4 +65,20 @@ async fn the_questions_of_a_commit_share_one_deadline() {
         transaction.publish("", queue, message("")).await.unwrap();
     }
     assert!(began.elapsed() < 2 * DEADLINE, "{:?}", began.elapsed());
+}
+
+/// A question for each commit would need more channels than the user has.
+#[tokio::test(start_paused = true)]
+async fn concurrent_commits_share_the_question_about_a_named_queue() {
+    let account = Account::with_channels(10).await;
+    let client = connect(account.options()).await;
+    let commit = async |_| {
+        let mut transaction = client.transaction();
+        for queue in ["work", "empty"] {
+            transaction.publish("", queue, message("")).await.unwrap();
+        }
+        assert!(transaction.commit().await.unwrap().returned.is_empty());
+    };
+    join_all((0..8).map(commit)).await;
+    assert_eq!(account.counts().refusals, 0);
 }

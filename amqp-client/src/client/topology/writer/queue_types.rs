@@ -100,13 +100,12 @@ impl Writer {
     }
 
     async fn learn_type(&self, queue: &Unasked) {
-        // If each commit names another queue, a turn would let only one of them run at a time.
-        let _turn = match queue {
-            Unasked::InTopology(_) => Some(self.asking.lock().await),
-            Unasked::Named(_) => None,
-        };
+        let _turn = self.asking.lock().await;
         let name = queue.name();
-        let has_answer = self.queue(name, |node| node.type_answer).is_some();
+        let has_answer = match queue {
+            Unasked::InTopology(_) => self.queue(name, |node| node.type_answer).is_some(),
+            Unasked::Named(_) => self.plan.lock().record.foreign_type(name).is_some(),
+        };
         if !has_answer && let Some(answer) = self.ask_about_queue(queue).await {
             self.update(|plan, _| plan.record.note_answer(name, answer));
         }
