@@ -63,10 +63,12 @@ impl Outage {
     }
 }
 
-/// A policy gives `work` a delivery limit of 3, and the user `reader` may only read.
-fn with_policy(version: Version) -> amqp_broker::Builder {
-    let policy = r#"{"policies": [{"vhost": "/", "name": "limit", "pattern": "^work$",
-        "apply-to": "queues", "priority": 0, "definition": {"delivery-limit": 3}}]}"#;
+/// A policy gives `work` this delivery limit, and the user `reader` may only read.
+fn with_policy(version: Version, limit: u32) -> amqp_broker::Builder {
+    let policy = format!(
+        r#"{{"policies": [{{"vhost": "/", "name": "limit", "pattern": "^work$",
+            "apply-to": "queues", "priority": 0, "definition": {{"delivery-limit": {limit}}}}}]}}"#
+    );
     let builder = Broker::builder().version(version).user("reader", "secret");
     let permissions = Permissions::new("^$", "^$", ".*").unwrap();
     let builder = builder.permissions("reader", "/", permissions);
@@ -77,7 +79,7 @@ fn with_policy(version: Version) -> amqp_broker::Builder {
 async fn a_refused_save_is_repeated_with_one_warning_for_its_failures() {
     for version in VERSIONS {
         let log = Log::of_this_thread(Level::WARN);
-        let backlog = Backlog::on(with_policy(version), quorum("work")).await;
+        let backlog = Backlog::on(with_policy(version, 3), quorum("work")).await;
         backlog.fill(0..1);
         let client = backlog.client(Unstated).await;
         let outage = Outage::begin(&backlog, client.worker("work")).await;
@@ -113,7 +115,7 @@ async fn an_outage_reports_once_that_unsaved_messages_may_be_lost() {
     // The second interruption makes a save due, and the fourth drops a message.
     for (interruptions, losses, left) in [(2, 0, 3), (3, 1, 3), (4, 1, 2)] {
         for version in VERSIONS {
-            let backlog = Backlog::on(with_policy(version), quorum("work")).await;
+            let backlog = Backlog::on(with_policy(version, 3), quorum("work")).await;
             backlog.fill(0..3);
             let options = quick(ConnectOptions::new().credentials("reader", "secret"));
             let client = connect(over_pipes(options, backlog.broker.clone())).await;
@@ -167,4 +169,16 @@ async fn a_single_active_consumer_keeps_its_order_until_a_message_is_in_danger()
             );
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_single_active_consumer_does_not_stake_its_message_on_the_default_limit() {
+    let work = quorum("work").single_active_consumer();
+    let backlog = Backlog::on(with_policy(Version::V4_3, 12), work).await;
+    backlog.fill(0..5);
+    let client = backlog.client(Stated).await;
+    let outage = Outage::begin(&backlog, client.worker("work")).await;
+
+    outage.interrupt(14).await;
+    assert_eq!(outage.end().await.len(), 5);
 }

@@ -120,16 +120,20 @@ impl DeliveryLimit {
     }
 
     /// A single active consumer keeps its order up to the last delivery that its handler would get.
+    /// If that delivery is only a guess, and a lower limit would drop the message, it waits until
+    /// half of the limit.
     fn cannot_wait_in_outage(&self, count: u64) -> bool {
-        if self.facts.single_active == Fact::Yes {
+        let is_single_active = self.facts.single_active == Fact::Yes;
+        let knows_limit = self.facts.delivery_limit.is_some();
+        if is_single_active && (knows_limit || self.facts.dead_letter_exchange == Fact::Yes) {
             let is_last =
                 !self.survives_failure(count) || self.calls_for_parking(count.saturating_add(1));
             // A copy has no lower count than a fresh message.
-            return is_last && count > 0;
-        }
-        match self.facts.delivery_limit {
-            Some(_) => self.is_near(count),
-            None => count >= OUTAGE_COUNT,
+            is_last && count > 0
+        } else if is_single_active || knows_limit {
+            self.is_near(count)
+        } else {
+            count >= OUTAGE_COUNT
         }
     }
 

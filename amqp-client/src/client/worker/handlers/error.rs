@@ -70,9 +70,9 @@ impl HandlerError {
     /// have counted against it, the worker
     /// [saves a copy](crate::guide::losses#messages-that-a-requeue-would-drop) at the end of the
     /// queue. If your topology has the limit, the worker waits with that until half of the limit.
-    /// With a single active consumer in your topology, it waits until the last delivery, so a
-    /// prefetch of 1 keeps the order that long. Without a dead-letter exchange it saves one delivery
-    /// earlier, because the last would be parked.
+    /// It also does so for a single active consumer. If your topology gives such a queue a limit or
+    /// a dead-letter exchange, the worker waits until the last delivery, so a prefetch of 1 keeps the
+    /// order that long. Without that exchange it saves one earlier, because the last would be parked.
     ///
     /// If a full queue refuses the copy, the worker tries again after each call. **If the queue can
     /// stay full, or your user may not make that copy, give it a dead-letter exchange.** Otherwise a
