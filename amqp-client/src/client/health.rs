@@ -134,19 +134,19 @@ impl Health {
                 Err(_) => "the runtime of the client has ended".to_owned(),
             })),
         }
-        for feed in parts.consume.subscriptions.all() {
-            if feed.lacks_consumer() {
-                causes.push(NotReady::Consumer(feed.queue().clone()));
-            } else if feed.is_stalled() {
-                causes.push(NotReady::Stalled(feed.queue().clone()));
-            } else if feed.has_full_buffer() {
-                causes.push(NotReady::BufferFull(feed.queue().clone()));
+        for subscription in parts.consume.subscriptions.all() {
+            if subscription.lacks_consumer() {
+                causes.push(NotReady::Consumer(subscription.queue().clone()));
+            } else if subscription.is_stalled() {
+                causes.push(NotReady::Stalled(subscription.queue().clone()));
+            } else if subscription.has_full_buffer() {
+                causes.push(NotReady::BufferFull(subscription.queue().clone()));
             }
-            if feed.holds_uncopied() {
+            if subscription.holds_uncopied() {
                 causes.push(NotReady::Handling(format!(
                     "the worker of '{}' leaves a failed message unacked, because the broker refuses \
                      its copy, and the topology shows no queue for its dead letter",
-                    OneLine(feed.queue())
+                    OneLine(subscription.queue())
                 )));
             }
         }

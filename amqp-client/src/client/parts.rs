@@ -5,8 +5,8 @@ use std::sync::atomic::AtomicU64;
 
 use tokio::sync::watch;
 
-use super::consume::client_context::ConsumeState;
-use super::consume::subscription_state::registry::Feeds;
+use super::consume::client_context::ClientContext;
+use super::consume::shared_state::Registry;
 use super::ids::Ids;
 use super::metrics::recorder::Recorder;
 use super::options::ClientOptions;
@@ -21,7 +21,7 @@ use super::worker::health_problems::Problems;
 pub(super) struct Parts {
     pub(super) connections: Arc<Connections>,
     pub(super) topology: Arc<Writer>,
-    pub(super) consume: Arc<ConsumeState>,
+    pub(super) consume: Arc<ClientContext>,
     pub(super) recorder: Arc<Recorder>,
     pub(super) problems: Arc<Problems>,
     pub(super) transactions: Arc<Transactions>,
@@ -33,13 +33,13 @@ impl Parts {
         let connections = Arc::new(Connections::new(options.clone()));
         let recorder = Arc::new(Recorder::new());
         let topology = Arc::new(Writer::new(connections.clone(), recorder.clone()));
-        let consume = Arc::new(ConsumeState {
+        let consume = Arc::new(ClientContext {
             options,
             connections: connections.clone(),
             topology: topology.clone(),
             ids: Arc::new(Ids::new()),
             recorder: recorder.clone(),
-            subscriptions: Feeds::default(),
+            subscriptions: Registry::default(),
             open_consumers: watch::Sender::new(()),
             late_settlements: AtomicU64::new(0),
         });

@@ -7,9 +7,8 @@ use amqp_codec::{MethodId, ShortStr};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::prefetch::replacement_plan;
-use super::subscription_state::Feed;
-use super::subscription_state::registry::Feeds;
+use super::shared_state::{Registry, SharedState};
+use super::state::replacement_plan;
 use crate::boxed::SyncBoxed;
 use crate::client::broker_errors::{ErrorClass, may_have_caused};
 use crate::client::event::ClientEvent;
@@ -25,13 +24,13 @@ use crate::declare::{QueueDeclare, QueueInfo};
 use crate::error::Error;
 
 /// Does not keep the client open, because deliveries and background tasks hold it.
-pub(in crate::client) struct ConsumeState {
+pub(in crate::client) struct ClientContext {
     pub(in crate::client) options: ClientOptions,
     pub(in crate::client) connections: Arc<Connections>,
     pub(in crate::client) topology: Arc<Writer>,
     pub(in crate::client) ids: Arc<Ids>,
     pub(in crate::client) recorder: Arc<Recorder>,
-    pub(in crate::client) subscriptions: Feeds,
+    pub(in crate::client) subscriptions: Registry,
     /// Each task that owns a consumer holds a receiver, until the consumer has ended and its deliveries are settled or
     /// dropped, or until a stop has waited for that in vain.
     pub(in crate::client) open_consumers: watch::Sender<()>,
@@ -39,7 +38,7 @@ pub(in crate::client) struct ConsumeState {
     pub(in crate::client) late_settlements: AtomicU64,
 }
 
-impl ConsumeState {
+impl ClientContext {
     /// Like [`Connections::on_connection`]. If the queue is gone but in the topology, brings it back first.
     pub(in crate::client) async fn read_queue<T, F>(
         &self,
@@ -83,8 +82,11 @@ impl ConsumeState {
     }
 
     /// Whether the consumer of a subscription can be replaced at all.
-    pub(super) fn can_replace(&self, feed: &Feed) -> bool {
-        replacement_plan::is_possible(&feed.consume, feed.facts(self.topology.facts(feed.queue())))
+    pub(super) fn can_replace(&self, shared: &SharedState) -> bool {
+        replacement_plan::is_possible(
+            &shared.consume,
+            shared.facts(self.topology.facts(shared.queue())),
+        )
     }
 
     /// Whether this call may be the reason why the broker has closed the connection.

@@ -7,15 +7,12 @@ use std::sync::Arc;
 
 use amqp_codec::{MethodId, ShortStr};
 
-use super::client_context::ConsumeState;
+use super::client_context::ClientContext;
 use super::delivery::{Delivery, Received};
-use super::delivery_limit::{DeliveryLimit, GiveBack, Occasion};
-use super::stream::IsStream;
-use super::stream::position::Track;
-use super::subscription_state::lifecycle::{Cause, Trigger};
-use super::subscription_state::{Feed, Inlet, Source};
-use super::who_acks::Acks;
-use super::{end_consumer, safe_requeue};
+use super::shared_state::{Inlet, SharedState, Source};
+use super::state::{Cause, DeliveryLimit, Occasion, RequeueOrCopy, Trigger, WhoAcks};
+use super::stream::{IsStream, Track};
+use super::task::{end, save};
 use crate::api::{Channel, Consume};
 use crate::client::session::pool::{GetCall, GetChannel, Pool};
 use crate::error::{Error, ErrorKind, UsageError};
@@ -24,39 +21,39 @@ use crate::error::{Error, ErrorKind, UsageError};
 type Share = Arc<GetChannel>;
 
 pub(in crate::client) async fn get(
-    shared: &Arc<ConsumeState>,
+    client: &Arc<ClientContext>,
     queue: &str,
 ) -> Result<Option<Delivery>, Error> {
     let consume = Consume::new(queue);
     let queue = &consume.method()?.queue;
-    let _use = shared.topology.use_queue(queue);
-    if IsStream::declared(&consume, &shared.topology) == IsStream::Yes {
+    let _use = client.topology.use_queue(queue);
+    if IsStream::declared(&consume, &client.topology) == IsStream::Yes {
         return Err(UsageError::NotForStreams(MethodId::BASIC_GET).into());
     }
-    end_consumer::wait_for_dropped(shared, queue).await;
+    end::wait_for_dropped(client, queue).await;
     let reading = &(MethodId::BASIC_GET, queue.clone());
     let attempt = |pool: Arc<Pool>| async move {
-        if !*shared.connections.consuming.borrow() {
-            return Err(shared.connections.why_closed());
+        if !*client.connections.consuming.borrow() {
+            return Err(client.connections.why_closed());
         }
-        let name: ShortStr<'static> = shared.topology.name(queue)?;
+        let name: ShortStr<'static> = client.topology.name(queue)?;
         let call: GetCall = pool.channel_for_get(&name).await?;
         let get = call.channel.get(name.clone());
-        let quarantine = &shared.connections.quarantine;
+        let quarantine = &client.connections.quarantine;
         match quarantine
             .watch(reading.clone(), name, &pool.connection, get)
             .await
         {
             Err(error) if error.kind() == ErrorKind::MessageTooLarge => {
-                keep_open(shared, call.share, call.channel);
+                keep_open(client, call.share, call.channel);
                 Err(error)
             }
             got => Ok((call.share, call.channel, pool.connection.broker(), got?)),
         }
     };
-    let (share, channel, broker, got) = shared.read_queue(reading, attempt).await?;
+    let (share, channel, broker, got) = client.read_queue(reading, attempt).await?;
     Ok(got.map(|got| {
-        let feed: Arc<Feed> = Feed::new(consume.clone(), Acks::Plain);
+        let shared: Arc<SharedState> = SharedState::new(consume.clone(), WhoAcks::Plain);
         let inlet = Inlet {
             consume,
             broker,
@@ -64,26 +61,26 @@ pub(in crate::client) async fn get(
             consumer: None,
             committer: None,
         };
-        let source: Arc<Source> = Source::new(&feed, inlet, Track::default());
-        feed.change(|life| life.window.hold(source.key));
+        let source: Arc<Source> = Source::new(&shared, inlet, Track::default());
+        shared.change(|state| state.unacked.hold(source.key));
         // The application may take the body before it drops the delivery, so the copy is made now.
         let limit = DeliveryLimit {
-            facts: shared.topology.facts(source.queue()),
+            facts: client.topology.facts(source.queue()),
             broker,
         };
-        if limit.how_to_give_back(Occasion::Failed, (&*got.delivery).into()) == GiveBack::Copy {
+        if limit.requeue_or_copy(Occasion::Failed, (&*got.delivery).into()) == RequeueOrCopy::Copy {
             source.save_later(&got.delivery);
         }
-        hold_until_settled(shared.clone(), share, source.clone(), limit);
-        let received = Received::new(shared.clone(), source, got.delivery, IsStream::No);
+        hold_until_settled(client.clone(), share, source.clone(), limit);
+        let received = Received::new(client.clone(), source, got.delivery, IsStream::No);
         Delivery::new(received)
     }))
 }
 
 /// Keeps a message that is too large out of the way of later gets.
-fn keep_open(shared: &ConsumeState, share: Share, channel: Channel) {
-    let connections = shared.connections.clone();
-    shared.connections.runtime.spawn(async move {
+fn keep_open(client: &ClientContext, share: Share, channel: Channel) {
+    let connections = client.connections.clone();
+    client.connections.runtime.spawn(async move {
         tokio::select! {
             biased;
             _ = channel.closed() => {}
@@ -95,17 +92,21 @@ fn keep_open(shared: &ConsumeState, share: Share, channel: Channel) {
 
 /// Saves the message if the application drops it at its last delivery.
 fn hold_until_settled(
-    shared: Arc<ConsumeState>,
+    client: Arc<ClientContext>,
     share: Share,
     source: Arc<Source>,
     limit: DeliveryLimit,
 ) {
-    let open = shared.open_consumers.subscribe();
-    shared.connections.runtime.clone().spawn(async move {
+    let open = client.open_consumers.subscribe();
+    client.connections.runtime.clone().spawn(async move {
         source.drained().await;
-        if source.feed.change(|life| life.window.close(source.key)) > 0 {
-            safe_requeue::save_waiting(&shared, &source, &limit).await;
-            source.feed.advance(Trigger::Stop(Cause::Dropped));
+        if source
+            .shared
+            .change(|state| state.unacked.close(source.key))
+            > 0
+        {
+            save::save_waiting(&client, &source, &limit).await;
+            source.shared.advance(Trigger::Stop(Cause::Dropped));
         }
         drop(share);
         drop(open);

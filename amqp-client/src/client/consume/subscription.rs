@@ -10,14 +10,12 @@ use amqp_codec::ShortStr;
 use futures_core::Stream;
 use tokio::time::timeout;
 
-use super::client_context::ConsumeState;
-use super::consumer_task;
+use super::client_context::ClientContext;
 use super::delivery::Delivery;
-use super::prefetch::PrefetchEvent;
 use super::reader::{Item, Reader};
-use super::subscription_state::Feed;
-use super::subscription_state::lifecycle::{Cause, SubscriptionPhase, Trigger};
-use super::who_acks::Acks;
+use super::shared_state::SharedState;
+use super::state::{Cause, Phase, PrefetchEvent, Trigger, WhoAcks};
+use super::task;
 use crate::api::{Canceller, Consume};
 use crate::boxed::SyncBoxed;
 use crate::client::session::connections::Handle;
@@ -110,17 +108,17 @@ impl Subscription {
     /// Fails if the broker refuses the consumer, if the client is closed, or if the client does not connect in time.
     pub(in crate::client) async fn start(
         handle: Arc<Handle>,
-        client: Arc<ConsumeState>,
+        client: Arc<ClientContext>,
         consume: Consume,
     ) -> Result<Self, Error> {
-        Subscription::start_with(handle, client, consume, Acks::Plain).await
+        Subscription::start_with(handle, client, consume, WhoAcks::Plain).await
     }
 
     pub(in crate::client) fn start_with(
         handle: Arc<Handle>,
-        client: Arc<ConsumeState>,
+        client: Arc<ClientContext>,
         consume: Consume,
-        acks: Acks,
+        acks: WhoAcks,
     ) -> SyncBoxed<'static, Result<Self, Error>> {
         Box::pin(async move {
             let consume = match consume.method.consumer_tag.is_empty() {
@@ -130,19 +128,19 @@ impl Subscription {
             };
             // Registers the subscription first. Otherwise, dropping another subscription to the same auto-delete queue
             // could remove the queue from the topology that the client restores.
-            let feed = client.subscriptions.add(consume, acks);
+            let shared = client.subscriptions.add(consume, acks);
             let subscription = Subscription {
                 _handle: handle,
-                reader: Reader { client, feed },
+                reader: Reader { client, shared },
             };
-            consumer_task::start(&subscription.reader.client, &subscription.reader.feed).await?;
+            task::start(&subscription.reader.client, &subscription.reader.shared).await?;
             Ok(subscription)
         })
     }
 
     /// The consumer tag.
     pub fn tag(&self) -> &ShortStr<'static> {
-        &self.reader.feed.consume.method.consumer_tag
+        &self.reader.shared.consume.method.consumer_tag
     }
 
     /// Returns a handle with which another task can end the subscription, with the same effect as
@@ -150,11 +148,11 @@ impl Subscription {
     /// you hold before it cancels the consumer. Then unread deliveries are requeued, or with
     /// [`no_ack`](Consume::no_ack) they are [lost](crate::client::ClientEvent::MessagesLost).
     pub fn canceller(&self) -> Canceller {
-        let client: Weak<ConsumeState> = Arc::downgrade(&self.reader.client);
-        let feed: Weak<Feed> = Arc::downgrade(&self.reader.feed);
+        let client: Weak<ClientContext> = Arc::downgrade(&self.reader.client);
+        let shared: Weak<SharedState> = Arc::downgrade(&self.reader.shared);
         Canceller::new(move || {
-            if let (Some(client), Some(feed)) = (client.upgrade(), feed.upgrade()) {
-                cancel(&client, &feed);
+            if let (Some(client), Some(shared)) = (client.upgrade(), shared.upgrade()) {
+                cancel(&client, &shared);
             }
         })
     }
@@ -179,17 +177,17 @@ impl Subscription {
     /// auto-delete. The broker would delete such a queue between the two consumers. A passive topology rules that out
     /// only for a quorum queue or a stream.
     pub fn set_prefetch(&self, deliveries: u16) -> Result<(), Error> {
-        let Reader { client, feed } = &self.reader;
-        if feed.consume.method.no_ack {
+        let Reader { client, shared } = &self.reader;
+        if shared.consume.method.no_ack {
             return Ok(());
         }
-        if !client.can_replace(feed) {
+        if !client.can_replace(shared) {
             return Err(Error::other(
                 "the prefetch of an exclusive consumer can change only if the client's topology declares its \
                  queue, and that is not auto-delete",
             ));
         }
-        feed.note(PrefetchEvent::Requested(deliveries));
+        shared.note(PrefetchEvent::Requested(deliveries));
         Ok(())
     }
 
@@ -219,9 +217,9 @@ impl Subscription {
     /// Returns the error that ended the subscription. Returns `None` if the subscription is still running, or if it
     /// ended because the application cancelled it or closed the client.
     pub fn error(&self) -> Option<Arc<Error>> {
-        let Reader { client, feed } = &self.reader;
+        let Reader { client, shared } = &self.reader;
         let abandoned = || client.connections.check_runtime().err().map(Arc::new);
-        feed.error().or_else(abandoned)
+        shared.error().or_else(abandoned)
     }
 
     /// Ends the subscription gracefully: the consumer stays while `settling` settles the held deliveries. Returns when
@@ -230,26 +228,25 @@ impl Subscription {
         &self,
         settling: impl Future<Output = ()>,
     ) -> Result<(), Error> {
-        self.reader.feed.stop();
+        self.reader.shared.stop();
         settling.await;
         self.wait_for_end().await
     }
 
     fn wait_for_end(&self) -> SyncBoxed<'_, Result<(), Error>> {
         Box::pin(async move {
-            let Reader { client, feed } = &self.reader;
-            let finished =
-                feed.wait_for(|life| matches!(life.phase(), SubscriptionPhase::Ended(_)));
+            let Reader { client, shared } = &self.reader;
+            let finished = shared.wait_for(|state| matches!(state.phase(), Phase::Ended(_)));
             let deadline: Duration = client.options.close_deadline();
             if timeout(deadline, finished).await.is_err() {
                 // The consumer ends in the background.
-                feed.change(|life| life.is_overdue = true);
+                shared.change(|state| state.is_overdue = true);
                 tracing::warn!(
-                    queue = %OneLine(feed.queue()),
+                    queue = %OneLine(shared.queue()),
                     "the consumer has not ended in time, so acked messages may be redelivered"
                 );
             }
-            match feed.take_error() {
+            match shared.take_error() {
                 // The application never saw this `Arc`, so `try_unwrap` is expected to succeed.
                 Some(error) => Err(Arc::try_unwrap(error).unwrap_or_else(Error::other)),
                 None => client.connections.check_runtime(),
@@ -259,7 +256,7 @@ impl Subscription {
 
     /// Ends the subscription with an error.
     pub(super) fn fail(&self, error: Error) {
-        self.reader.feed.fail(error);
+        self.reader.shared.fail(error);
     }
 
     /// The deliveries for another task. They end when the subscription is dropped.
@@ -270,16 +267,16 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        cancel(&self.reader.client, &self.reader.feed);
+        cancel(&self.reader.client, &self.reader.shared);
     }
 }
 
-fn cancel(client: &ConsumeState, feed: &Arc<Feed>) {
+fn cancel(client: &ClientContext, shared: &Arc<SharedState>) {
     // The stop comes last, because whoever sees it may declare the queue and subscribe again.
-    if client.subscriptions.note_drop(feed) {
-        client.topology.forget_if_auto_delete(feed.queue());
+    if client.subscriptions.note_drop(shared) {
+        client.topology.forget_if_auto_delete(shared.queue());
     }
-    feed.advance(Trigger::Stop(Cause::Dropped));
+    shared.advance(Trigger::Stop(Cause::Dropped));
 }
 
 impl Stream for Subscription {
@@ -293,7 +290,7 @@ impl Stream for Subscription {
 impl fmt::Debug for Subscription {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Subscription")
-            .field("queue", self.reader.feed.queue())
+            .field("queue", self.reader.shared.queue())
             .field("tag", self.tag())
             .finish_non_exhaustive()
     }

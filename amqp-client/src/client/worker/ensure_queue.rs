@@ -10,8 +10,8 @@ use crate::api::Consume;
 use crate::boxed::SyncBoxed;
 use crate::client::backoff::Backoff;
 use crate::client::broker_errors::{ErrorClass, is_refusal};
-use crate::client::consume::client_context::ConsumeState;
-use crate::client::consume::stream::{self, IsStream};
+use crate::client::consume::client_context::ClientContext;
+use crate::client::consume::stream::IsStream;
 use crate::client::event::NotDeclared;
 use crate::client::session::pool::Pool;
 use crate::client::topology::description::{Role, Topology};
@@ -38,7 +38,7 @@ pub(in crate::client) enum Presence {
 
 /// Declares a queue. If the user may not, or the queue has other arguments, finds out whether it exists.
 pub(in crate::client) fn declare(
-    client: &ConsumeState,
+    client: &ClientContext,
     queue: QueueDeclare,
     role: Role,
 ) -> SyncBoxed<'_, Result<Presence, TopologyError>> {
@@ -69,7 +69,7 @@ pub(in crate::client) fn declare(
 
 /// Like [`declare`], but tries again for as long as the queue or the broker is unavailable.
 pub(super) async fn declare_patiently(
-    client: &ConsumeState,
+    client: &ClientContext,
     queue: &QueueDeclare,
     role: Role,
 ) -> Result<Presence, Error> {
@@ -102,13 +102,13 @@ pub(in crate::client) fn cause(error: &TopologyError) -> Option<&Error> {
 }
 
 /// Fails if the queue does not exist. Since RabbitMQ 4.2.6 the question needs a right, so a refusal is no failure.
-pub(super) async fn check(client: &ConsumeState, queue: &str) -> Result<(), Error> {
+pub(super) async fn check(client: &ClientContext, queue: &str) -> Result<(), Error> {
     inspect(client, queue).await.map(drop)
 }
 
 /// Like [`check`], and returns the broker's answer unless it has refused one.
 pub(super) async fn inspect(
-    client: &ConsumeState,
+    client: &ClientContext,
     queue: &str,
 ) -> Result<Option<QueueInfo>, Error> {
     match client.inspect(queue).await {
@@ -119,7 +119,7 @@ pub(super) async fn inspect(
 
 /// Whether a queue is a stream. `Unknown` if the broker cannot tell, or the user may not ask.
 /// Fails if it does not answer.
-pub(super) async fn is_stream(client: &ConsumeState, queue: &str) -> Result<IsStream, Error> {
+pub(super) async fn is_stream(client: &ClientContext, queue: &str) -> Result<IsStream, Error> {
     let consume = Consume::new(queue);
     let declared = IsStream::declared(&consume, &client.topology);
     if declared != IsStream::Unknown {
@@ -130,7 +130,7 @@ pub(super) async fn is_stream(client: &ConsumeState, queue: &str) -> Result<IsSt
         if !pool.connection.broker().refuses_offset_without_stream {
             return Ok(IsStream::Unknown);
         }
-        stream::ask_type(client, &pool, queue).await
+        crate::client::consume::task::peek::ask_type(client, &pool, queue).await
     };
     let reading = (MethodId::BASIC_CONSUME, queue.clone());
     match client.read_queue(&reading, probe).await {

@@ -14,7 +14,7 @@ use std::task::Poll;
 use self::retry_until_confirmed::{Wait, Waiters};
 use super::handlers::error::{Blame, Failed};
 use super::retries::attempt_loop::Completion;
-use super::retries::retry_or_park::Failures;
+use super::retries::retry_or_park::RetryOrPark;
 use crate::boxed::Boxed;
 use crate::client::consume::delivery::{Delivery, Verdict};
 use crate::client::publish::deadline::poll_once;
@@ -85,7 +85,7 @@ impl<R: IntoIterator<Item = Publication> + Send> Completion<R> for Arc<Sender> {
         &self,
         output: R,
         delivery: &Delivery,
-        failures: &Failures,
+        failures: &RetryOrPark,
     ) -> Option<Result<(), Failed>> {
         // The block keeps the messages out of the future.
         let mut publish = pin!({
@@ -125,7 +125,7 @@ impl Sender {
         &self,
         results: Vec<Publication>,
         delivery: &Delivery,
-        failures: &Failures,
+        failures: &RetryOrPark,
     ) -> Option<Result<(), Failed>> {
         if let Some(failed) = find_invalid(&results, failures) {
             return Some(Err(failed));
@@ -141,7 +141,7 @@ impl Sender {
         &self,
         mut attempt: Boxed<'_, Unconfirmed>,
         delivery: &Delivery,
-        failures: &Failures,
+        failures: &RetryOrPark,
     ) -> Option<Result<(), PublishFailure>> {
         let mut wait = Wait::new(&self.waiters, delivery, failures);
         loop {
@@ -195,7 +195,7 @@ async fn send(publisher: &Publisher, results: Vec<Publication>) -> Unconfirmed {
 }
 
 /// Looks for a result that the client itself would refuse.
-fn find_invalid(results: &[Publication], failures: &Failures) -> Option<Failed> {
+fn find_invalid(results: &[Publication], failures: &RetryOrPark) -> Option<Failed> {
     let session = failures.client.consume.connections.open_session();
     let negotiated = session.and_then(|session| session.main.connection.negotiated());
     let check = |result: &Publication| match result.message.check_for_confirms(negotiated) {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Delivery, Keeper, Origin, Settled, Verdict};
+use super::progress::{Settled, Verdict};
+use super::{Delivery, Keeper, Origin};
 
 /// A handle that settles one [`Delivery`] from any task, and does not keep its body in memory. Returned by
 /// [`Delivery::acker`].

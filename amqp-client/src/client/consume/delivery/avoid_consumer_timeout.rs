@@ -5,10 +5,11 @@
 
 use std::time::Duration;
 
-use super::{Delivery, Verdict};
-use crate::client::consume::prefetch::replacement_plan::{self, Reason};
-use crate::client::consume::prefetch::{PrefetchEvent, SHORTEST_TIMEOUT};
-use crate::client::consume::subscription_state::lifecycle::{Trigger, Wake};
+use super::Delivery;
+use super::progress::Verdict;
+use crate::client::consume::state::{
+    PrefetchEvent, Reason, SHORTEST_TIMEOUT, Trigger, Wake, replacement_plan,
+};
 
 /// A call is slow from this share of the timeout. A message can wait behind two calls if the first
 /// batch was not full, or if the prefetch has just been raised. Three calls must therefore fit.
@@ -34,8 +35,9 @@ impl Delivery {
         let is_slow = |timeout: Duration| call >= timeout / 100 * SLOW_CALL_PERCENT;
         let source = &received.source;
         let limit = (held >= SHORTEST_TIMEOUT).then_some(prefetch);
-        source.feed.step(|life| {
-            life.window
+        source.shared.step(|state| {
+            state
+                .unacked
                 .prefetch
                 .note(PrefetchEvent::AfterTimeout(limit));
             Wake::Nobody
@@ -61,17 +63,17 @@ impl Delivery {
         let Some(received) = self.received() else {
             return false;
         };
-        let feed = &received.source.feed;
+        let shared = &received.source.shared;
         let reason = match received.source.is_revoked() {
             true => Reason::TimedOut(self.delivery_count()),
             false => Reason::SlowCalls,
         };
 
         // After a timeout or a low start, this is a later consumer than the message's own.
-        let Some(current) = feed.source() else {
+        let Some(current) = shared.source() else {
             return false;
         };
-        let (Some(consumer), Ok(_requeuing)) = (&current.consumer, feed.requeuing.try_lock())
+        let (Some(consumer), Ok(_requeuing)) = (&current.consumer, shared.requeuing.try_lock())
         else {
             return false;
         };
@@ -79,7 +81,7 @@ impl Delivery {
         let was_raised = received.source.consume.prefetch < prefetch;
         // The first timeout has lowered the prefetch, but the batch that came then has had to wait.
         let was_lowered = received.source.consume.prefetch > prefetch && !spare.is_empty();
-        let requested = feed.read(|life| life.window.prefetch.requested);
+        let requested = shared.read(|state| state.unacked.prefetch.requested);
         let has_excess =
             requested > prefetch || was_lowered || (was_raised && consumer.unread().count > 0);
         let mut situation = current.situation(received.client.topology.facts(received.queue()));
@@ -89,13 +91,14 @@ impl Delivery {
             return false;
         }
 
-        let has_begun = feed.change(|life| {
-            let is_active = life.is_active(current.key);
+        let has_begun = shared.change(|state| {
+            let is_active = state.is_active(current.key);
             if is_active {
-                life.window
+                state
+                    .unacked
                     .prefetch
                     .note(PrefetchEvent::Requested(prefetch));
-                life.advance(Trigger::ChangeDue(reason));
+                state.advance(Trigger::ChangeDue(reason));
             }
             is_active
         });

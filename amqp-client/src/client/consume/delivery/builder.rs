@@ -2,7 +2,8 @@
 
 use amqp_codec::{ShortStr, TooLong};
 
-use super::{Delivery, Fate, Origin, Progress};
+use super::progress::{Fate, Progress};
+use super::{Delivery, Origin};
 use crate::api::{self, ChannelDeliveryBuilder};
 use crate::error::UsageError;
 use crate::message::Message;

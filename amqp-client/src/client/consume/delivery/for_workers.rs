@@ -3,9 +3,9 @@
 
 use std::future::pending;
 
-use super::{Delivery, Verdict};
-use crate::client::consume::delivery_limit::isolate_poison::Treatment;
-use crate::client::consume::prefetch::PrefetchEvent;
+use super::Delivery;
+use super::progress::Verdict;
+use crate::client::consume::state::{PrefetchEvent, Treatment};
 use crate::driver::Revocation;
 
 impl Delivery {
@@ -34,7 +34,7 @@ impl Delivery {
     pub(in crate::client) fn note_survived(&self) {
         if let Some(received) = self.received().filter(|_| self.redelivered()) {
             let tag = received.message.tag();
-            (received.source.feed).change(|life| life.window.guard.released(tag));
+            (received.source.shared).change(|state| state.unacked.guard.released(tag));
         }
     }
 
@@ -55,8 +55,8 @@ impl Delivery {
         };
         self.settle_by(Verdict::Requeue, |message| {
             let count = message.delivery_count();
-            let feed = &source.feed;
-            feed.change(|life| life.window.count_uncopied(source.key, count));
+            let shared = &source.shared;
+            shared.change(|state| state.unacked.count_uncopied(source.key, count));
             source.channel.pass_over(message.tag()).is_ok()
         });
     }
@@ -79,15 +79,17 @@ impl Delivery {
     /// Tells the subscription that the handler is unavailable, until a message is acked or rejected.
     pub(in crate::client) fn note_outage(&self) {
         if let Some(source) = self.source() {
-            source.feed.note(PrefetchEvent::Unavailable);
+            source.shared.note(PrefetchEvent::Unavailable);
         }
     }
 
     /// Waits until the subscription of this message cannot fill a batch of `size` messages.
     pub(in crate::client) async fn batch_starves(&self, size: u16) {
         if let Some(source) = self.source() {
-            let feed = &source.feed;
-            feed.wait_for(|life| life.starves_batch(size.into())).await;
+            let shared = &source.shared;
+            shared
+                .wait_for(|state| state.starves_batch(size.into()))
+                .await;
         }
         // A batch of messages that the broker has taken back keeps its deadline for the next ones.
         // If each redelivery began a new wait, consumer timeouts could recur for ever.

@@ -3,10 +3,12 @@
 
 use std::collections::VecDeque;
 
-use super::{Delivery, Received, Verdict};
-use crate::client::consume::delivery_limit::{GiveBack, Occasion};
-use crate::client::consume::safe_requeue::{self, Saving};
-use crate::client::consume::subscription_state::Unsaved;
+use super::Delivery;
+use super::progress::Verdict;
+use super::received::Received;
+use crate::client::consume::shared_state::Unsaved;
+use crate::client::consume::state::{Occasion, RequeueOrCopy};
+use crate::client::consume::task::save::{self, Saving};
 
 /// The save of a message that still has no copy.
 pub(in crate::client) struct FailedSave<'a> {
@@ -29,8 +31,8 @@ impl Delivery {
     /// delivery then counts as requeued.
     pub(in crate::client) async fn save_before_waiting(&self) -> Option<FailedSave<'_>> {
         let received = self.received().filter(|_| self.is_outstanding())?;
-        let how = (received.limit()).how_to_give_back(Occasion::Outage, (&**self).into());
-        if how != GiveBack::Copy {
+        let how = (received.limit()).requeue_or_copy(Occasion::Outage, (&**self).into());
+        if how != RequeueOrCopy::Copy {
             return None;
         }
 
@@ -44,7 +46,7 @@ impl Delivery {
         let queue = received.queue();
         let mut unsaved = VecDeque::from([Unsaved::new(&received.message, queue)]);
         let limit = received.limit();
-        let saving = safe_requeue::save_silently(&received.client, queue, &mut unsaved, &limit);
+        let saving = save::save_silently(&received.client, queue, &mut unsaved, &limit);
         let saving = saving.await;
         if unsaved.is_empty() {
             self.settle_by(Verdict::Requeue, |_| true);

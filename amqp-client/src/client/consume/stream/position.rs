@@ -17,7 +17,7 @@ const FINGERPRINTED: usize = 128;
 
 /// Where a consumer starts, in terms that still hold after an outage.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Start {
+pub(in crate::client::consume) enum Start {
     At(StreamOffset),
     /// This long before the subscription began.
     Before(Duration),
@@ -25,7 +25,7 @@ pub(super) enum Start {
 
 impl Start {
     /// Reads the argument `x-stream-offset`. `None` if only the start of the stream is sure to skip nothing, as for `last`.
-    pub(super) fn of(offset: Option<Value<'_>>) -> Option<Start> {
+    pub(in crate::client::consume) fn of(offset: Option<Value<'_>>) -> Option<Start> {
         let offset = match offset.unwrap_or("next".into()) {
             Value::Timestamp(seconds) => {
                 StreamOffset::Timestamp(UNIX_EPOCH.checked_add(Duration::from_secs(seconds))?)
@@ -80,7 +80,7 @@ pub(in crate::client::consume) struct Position {
     /// The messages up to `last` that the application has not settled, by offset.
     unsettled: BTreeMap<u64, Mark>,
     last: Option<Mark>,
-    pub(super) gaps: Option<Gaps>,
+    pub(in crate::client::consume) gaps: Option<Gaps>,
 }
 
 /// The position of a subscription, as one of its consumers sees it.
@@ -89,7 +89,7 @@ pub(in crate::client::consume) struct Track {
     pub(in crate::client::consume) position: Arc<Mutex<Position>>,
     /// The next offset to hand out. Consumers that follow each other without an interruption share
     /// it, because the deliveries of the earlier ones are still valid.
-    pub(super) cursor: Arc<AtomicU64>,
+    pub(in crate::client::consume) cursor: Arc<AtomicU64>,
 }
 
 impl Track {

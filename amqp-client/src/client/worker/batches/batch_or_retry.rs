@@ -10,7 +10,7 @@ use super::entry::{Entry, FailedMessage, Owner, Settler};
 use crate::client::consume::delivery::Delivery;
 use crate::client::worker::handlers::permits::Permit;
 use crate::client::worker::retries::attempt_loop::{process, take_over};
-use crate::client::worker::retries::retry_or_park::Failures;
+use crate::client::worker::retries::retry_or_park::RetryOrPark;
 
 /// A send on this channel or on that of the [`Settler`] fails only if the worker was dropped. A
 /// message is in at most one of them, so the permits limit their lengths.
@@ -25,7 +25,7 @@ impl Intake {
     /// The future spawns the tasks, and its drop aborts them.
     pub(super) fn new(
         entries: Entries,
-        failures: Arc<Failures>,
+        failures: Arc<RetryOrPark>,
     ) -> (Self, impl Future<Output = ()>) {
         let (failed, messages) = mpsc::unbounded_channel();
         let spawning = spawn_tasks(messages, entries.clone(), failures.clone());
@@ -57,7 +57,7 @@ impl Intake {
 async fn spawn_tasks(
     mut messages: mpsc::UnboundedReceiver<FailedMessage>,
     entries: Entries,
-    failures: Arc<Failures>,
+    failures: Arc<RetryOrPark>,
 ) {
     let mut tasks = JoinSet::new();
     while let Some(message) = messages.recv().await {
@@ -67,7 +67,7 @@ async fn spawn_tasks(
     while tasks.join_next().await.is_some() {}
 }
 
-async fn run_task(mut message: FailedMessage, entries: Entries, failures: Arc<Failures>) {
+async fn run_task(mut message: FailedMessage, entries: Entries, failures: Arc<RetryOrPark>) {
     let delivery = &message.delivery;
     let span = &message.span;
     let attempt = || {

@@ -10,7 +10,7 @@ use crate::client::consume::delivery::Delivery;
 use crate::client::worker::handlers::error::Failed;
 use crate::client::worker::handlers::permits::Permit;
 use crate::client::worker::retries::attempt_loop::succeed;
-use crate::client::worker::retries::retry_or_park::Failures;
+use crate::client::worker::retries::retry_or_park::RetryOrPark;
 
 /// Dropping an entry ends the work on its message, and settles nothing.
 pub(super) struct Entry {
@@ -30,7 +30,7 @@ pub(super) enum Owner {
 /// Acks a message, or asks for a task.
 pub(super) struct Settler {
     pub(super) failed: mpsc::UnboundedSender<FailedMessage>,
-    pub(super) failures: Arc<Failures>,
+    pub(super) failures: Arc<RetryOrPark>,
 }
 
 /// A message that needs a task.

@@ -15,9 +15,9 @@ use super::task_pool::{SWEEP_INTERVAL, Start, Tasks};
 use super::waiting_retries::RetryScheduler;
 use crate::api::Consume;
 use crate::client::consume::reader::Reader;
+use crate::client::consume::state::WhoAcks;
 use crate::client::consume::subscription::Subscription;
-use crate::client::consume::who_acks::Acks;
-use crate::client::worker::client_context::WorkerState;
+use crate::client::worker::worker_state::WorkerState;
 use crate::error::Error;
 
 /// The options that a worker and a server have in common.
@@ -69,7 +69,7 @@ impl Handling {
 /// How [`each`] gets deliveries, and how many it takes at a time.
 pub(in crate::client) struct Dispatch {
     pub(in crate::client) consume: Consume,
-    pub(in crate::client) acks: Acks,
+    pub(in crate::client) acks: WhoAcks,
     /// The most deliveries in progress, apart from the retries that wait in memory.
     pub(in crate::client) limit: u16,
     pub(in crate::client) scheduler: RetryScheduler,

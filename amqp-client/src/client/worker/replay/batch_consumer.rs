@@ -12,7 +12,7 @@ use amqp_codec::ShortStr;
 use tokio::time::timeout;
 
 use crate::api::{Channel, Consume, Consumer, Delivery};
-use crate::client::consume::client_context::ConsumeState;
+use crate::client::consume::client_context::ClientContext;
 use crate::client::session::pool::Pool;
 use crate::declare::QueueType;
 use crate::error::Error;
@@ -22,7 +22,7 @@ const SILENCE: Duration = Duration::from_millis(500);
 
 /// Whether a queue that has answered a get is a quorum queue of RabbitMQ. Such a queue is not
 /// auto-delete, and has no single active consumer, so a further consumer disturbs nobody.
-pub(super) async fn suits(client: &ConsumeState, pool: &Pool, queue: &ShortStr<'static>) -> bool {
+pub(super) async fn suits(client: &ClientContext, pool: &Pool, queue: &ShortStr<'static>) -> bool {
     let facts = client.topology.facts(queue);
     // A passive topology can be wrong.
     let queue_type = match facts.queue_type.filter(|_| facts.is_declared) {

@@ -15,7 +15,7 @@ use super::ROUND_BYTES;
 use super::batch_consumer::BatchConsumer;
 use crate::api::{Channel, Delivery, Got};
 use crate::boxed::Boxed;
-use crate::client::consume::delivery_limit::republished_copy;
+use crate::client::consume::saved_copy;
 use crate::client::publish::deadline::poll_once;
 use crate::error::{Error, ErrorKind};
 
@@ -207,7 +207,7 @@ impl<'c> Fetcher<'c> {
             message.disarm();
             return Err(message.to_too_large().into());
         }
-        republished_copy::restore_route(message.message_mut(), &self.queue);
+        saved_copy::restore_route(message.message_mut(), &self.queue);
         Ok(message)
     }
 }

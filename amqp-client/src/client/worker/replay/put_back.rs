@@ -13,10 +13,10 @@ use tokio::time::timeout;
 
 use super::ROUND_BYTES;
 use crate::api::{self, Acker};
-use crate::client::consume::client_context::ConsumeState;
-use crate::client::consume::delivery_limit::republished_copy::SavedCopy;
-use crate::client::consume::delivery_limit::{DeliveryLimit, GiveBack, Occasion};
-use crate::client::consume::safe_requeue::temporary_exchange::TemporaryExchange;
+use crate::client::consume::client_context::ClientContext;
+use crate::client::consume::saved_copy::SavedCopy;
+use crate::client::consume::state::{DeliveryLimit, Occasion, RequeueOrCopy};
+use crate::client::consume::task::temporary_exchange::TemporaryExchange;
 use crate::client::publish::failure::{FailureReason, PublishFailure};
 use crate::client::publish::publisher::Publisher;
 use crate::client::worker::retries::headers::COPIED_BY;
@@ -61,8 +61,8 @@ impl Uncopyable {
 }
 
 /// Belongs to one channel.
-pub(super) struct Staying<'a> {
-    client: &'a ConsumeState,
+pub(super) struct PutBack<'a> {
+    client: &'a ClientContext,
     route: Route,
     publisher: Publisher,
     queue: ShortStr<'static>,
@@ -81,15 +81,15 @@ pub(super) struct Staying<'a> {
     pub(super) uncopyable: Uncopyable,
 }
 
-impl<'a> Staying<'a> {
+impl<'a> PutBack<'a> {
     pub(super) fn new(
-        client: &'a ConsumeState,
+        client: &'a ClientContext,
         publisher: Publisher,
         queue: ShortStr<'static>,
         limit: DeliveryLimit,
         replay: i32,
     ) -> Self {
-        Staying {
+        PutBack {
             client,
             route: Route::Undecided,
             publisher: publisher.deadline(COPY_DEADLINE).attempts(COPY_ATTEMPTS),
@@ -111,8 +111,8 @@ impl<'a> Staying<'a> {
         for message in messages {
             let needs_copy = self
                 .limit
-                .how_to_give_back(Occasion::Listing, (&*message).into())
-                == GiveBack::Copy;
+                .requeue_or_copy(Occasion::Listing, (&*message).into())
+                == RequeueOrCopy::Copy;
             // A copy of a copy counts, or the replay might never end.
             self.added += u64::from(needs_copy || !is_copy_of(self.replay, &message));
             match needs_copy {
@@ -240,8 +240,8 @@ impl<'a> Staying<'a> {
     fn hold_without_copy(&mut self, message: api::Delivery) {
         if self
             .limit
-            .how_to_give_back(Occasion::Unhandled, (&*message).into())
-            == GiveBack::Copy
+            .requeue_or_copy(Occasion::Unhandled, (&*message).into())
+            == RequeueOrCopy::Copy
         {
             self.client.report_loss(&self.queue, None);
         }

@@ -18,7 +18,7 @@ use crate::client::consume::delivery::{Delivery, Verdict};
 use crate::client::publish::failure::{FailureReason, NotSentReason, PublishFailure};
 use crate::client::worker::handlers::error::excerpt;
 use crate::client::worker::health_problems::{LONG_WAIT, Problem};
-use crate::client::worker::retries::retry_or_park::Failures;
+use crate::client::worker::retries::retry_or_park::RetryOrPark;
 use crate::error::Chain;
 
 /// How often a wait looks at its delivery and at the stop. One timer serves all messages, because a
@@ -59,7 +59,7 @@ impl Waiters {
 pub(super) struct Wait<'w> {
     waiters: &'w Waiters,
     delivery: &'w Delivery,
-    failures: &'w Failures,
+    failures: &'w RetryOrPark,
     since: Instant,
     backoff: Backoff,
     /// Whether an attempt has failed or has taken long, and the precautions are taken.
@@ -74,7 +74,7 @@ impl<'w> Wait<'w> {
     pub(super) fn new(
         waiters: &'w Waiters,
         delivery: &'w Delivery,
-        failures: &'w Failures,
+        failures: &'w RetryOrPark,
     ) -> Self {
         Wait {
             waiters,
@@ -142,7 +142,7 @@ impl<'w> Wait<'w> {
     }
 
     fn report(&mut self) {
-        let Failures { queue, client, .. } = self.failures;
+        let RetryOrPark { queue, client, .. } = self.failures;
         if self.problem.is_none() {
             tracing::warn!(
                 ?queue,

@@ -4,14 +4,14 @@ use std::slice;
 use std::sync::Arc;
 
 use super::logs_and_metrics::attempt_number;
-use super::retry_or_park::Failures;
+use super::retry_or_park::RetryOrPark;
 use super::{headers, original_route};
 use crate::client::consume::delivery::{Delivery, Settled, Verdict};
 use crate::client::worker::handlers::error::Failed;
 use crate::client::worker::handlers::outage::Called;
 
 /// Prepares a delivery for the handler. Returns how often its message has failed before.
-pub(in crate::client) fn take_over(delivery: &mut Delivery, failures: &Failures) -> i64 {
+pub(in crate::client) fn take_over(delivery: &mut Delivery, failures: &RetryOrPark) -> i64 {
     delivery.keep_if_from_stream();
     let has_route = original_route::restore(delivery, &failures.queue);
     let retried = failures.earlier_failures(delivery);
@@ -30,13 +30,13 @@ pub(in crate::client) trait Completion<T>: Send + Sync + 'static {
         &self,
         output: T,
         delivery: &Delivery,
-        failures: &Failures,
+        failures: &RetryOrPark,
     ) -> impl Future<Output = Option<Result<(), Failed>>> + Send;
 }
 
 /// For a handler that returns no results.
 impl Completion<()> for () {
-    async fn complete(&self, (): (), _: &Delivery, _: &Failures) -> Option<Result<(), Failed>> {
+    async fn complete(&self, (): (), _: &Delivery, _: &RetryOrPark) -> Option<Result<(), Failed>> {
         Some(Ok(()))
     }
 }
@@ -46,7 +46,7 @@ pub(in crate::client) async fn attempt_alone<T, F: Future<Output = Result<T, Fai
     delivery: &Arc<Delivery>,
     call: impl Fn() -> F,
     completion: &impl Completion<T>,
-    failures: &Failures,
+    failures: &RetryOrPark,
 ) -> Option<Result<(), Failed>> {
     let output = match failures.outage.call(slice::from_ref(delivery), call).await {
         Called::AtOnce(Ok(output)) | Called::AfterOutage(Ok(output)) => output,
@@ -69,7 +69,7 @@ pub(in crate::client) async fn process<F: Future<Output = Option<Result<(), Fail
     delivery: &Delivery,
     mut retried: i64,
     mut attempt: impl FnMut() -> F,
-    failures: &Failures,
+    failures: &RetryOrPark,
 ) {
     if retried > 0 && failures.parks_unhandled(delivery, retried).await {
         delivery.ack();
@@ -99,7 +99,7 @@ pub(in crate::client) async fn process<F: Future<Output = Option<Result<(), Fail
 }
 
 /// Ends a message whose attempt has succeeded.
-pub(in crate::client) fn succeed(delivery: &Delivery, failures: &Failures) {
+pub(in crate::client) fn succeed(delivery: &Delivery, failures: &RetryOrPark) {
     if delivery.ack() == Settled::NotOutstanding && delivery.verdict() == Some(Verdict::Reject) {
         failures.reports.rejected_by_handler(delivery);
     }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use tokio::time::{Instant, timeout};
 
-use super::retry_or_park::Failures;
+use super::retry_or_park::RetryOrPark;
 use super::retry_queues::{FailureQueues, Schedule};
 use crate::api::Consume;
 use crate::boxed::Boxed;
-use crate::client::consume::client_context::ConsumeState;
+use crate::client::consume::client_context::ClientContext;
 use crate::client::consume::stream::IsStream;
 use crate::client::worker::ensure_queue::SILENT_QUEUE_WAIT;
 use crate::error::Error;
@@ -18,7 +18,7 @@ use crate::proto::Behaviour;
 pub(in crate::client) enum Setup {
     Running {
         declaring: Boxed<'static, Result<(), Error>>,
-        failures: Arc<Failures>,
+        failures: Arc<RetryOrPark>,
         began: Instant,
     },
     Ended(Result<(), Error>),
@@ -27,7 +27,7 @@ pub(in crate::client) enum Setup {
 impl Setup {
     /// Waits for the queues, unless one of them is slow.
     pub(in crate::client) async fn begin(
-        failures: Arc<Failures>,
+        failures: Arc<RetryOrPark>,
         consume: Consume,
         broker: Behaviour,
     ) -> Result<Self, Error> {
@@ -65,7 +65,7 @@ impl Setup {
                     began,
                 } => (declaring, failures, began),
             };
-            let client: &ConsumeState = &failures.client.consume;
+            let client: &ClientContext = &failures.client.consume;
             while began.elapsed() < client.options.call_deadline()
                 && *client.connections.consuming.borrow()
             {
@@ -87,14 +87,14 @@ impl Setup {
 
 /// Declares or finds the queues for failed messages.
 async fn declare_queues(
-    failures: Arc<Failures>,
+    failures: Arc<RetryOrPark>,
     consume: Consume,
     broker: Behaviour,
 ) -> Result<(), Error> {
     let Some(queues) = &failures.queues else {
         return Ok(());
     };
-    let client: &ConsumeState = &failures.client.consume;
+    let client: &ClientContext = &failures.client.consume;
     let is_stream: bool = IsStream::declared(&consume, &client.topology) == IsStream::Yes;
     let in_queues: bool = broker.keeps_dead_letters && failures.schedule.retries > 0 && !is_stream;
     let schedule: Option<&Schedule> = in_queues.then_some(&failures.schedule);

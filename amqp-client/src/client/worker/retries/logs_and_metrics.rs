@@ -6,14 +6,14 @@ use std::time::Duration;
 use amqp_codec::ShortStr;
 use tracing::field::debug;
 
-use crate::client::consume::client_context::ConsumeState;
+use crate::client::consume::client_context::ClientContext;
 use crate::client::consume::delivery::{Delivery, Verdict};
 use crate::client::event::ClientEvent;
 use crate::client::publish::failure::FailureReason;
 use crate::error::Chain;
 
 pub(in crate::client) struct Reports {
-    client: Arc<ConsumeState>,
+    client: Arc<ClientContext>,
     queue: ShortStr<'static>,
 }
 
@@ -37,7 +37,7 @@ pub(super) fn attempt_number(retried: i64) -> u32 {
 }
 
 impl Reports {
-    pub(in crate::client) fn new(client: Arc<ConsumeState>, queue: ShortStr<'static>) -> Self {
+    pub(in crate::client) fn new(client: Arc<ClientContext>, queue: ShortStr<'static>) -> Self {
         Reports { client, queue }
     }
 

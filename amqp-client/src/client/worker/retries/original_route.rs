@@ -5,7 +5,7 @@ use amqp_codec::{Array, LongStr, ShortStr, Value};
 
 use super::{retry_exchanges, retry_queues};
 use crate::client::consume::delivery::Delivery;
-use crate::client::consume::delivery_limit::republished_copy::{first_exchange, name};
+use crate::client::consume::saved_copy::{self, first_exchange};
 use crate::message::Message;
 use crate::proto::{self, Death};
 
@@ -49,7 +49,7 @@ pub(super) fn record(copy: Message, delivery: &Delivery) -> Message {
 /// The name of `queue` is a further key, because a dead-letter exchange may be bound by that alone.
 pub(in crate::client) fn with_first_keys(copy: &Message, queue: &str) -> Option<WithFirstKeys> {
     let headers = copy.headers_checked().ok()??;
-    let routing_key = name(&headers, ROUTING_KEY)?;
+    let routing_key = saved_copy::name(&headers, ROUTING_KEY)?;
     let message = copy.clone().bcc([queue]);
     let message = match headers.get(CC) {
         Some(cc @ Value::Array(_)) => message.header("CC", cc),
@@ -156,8 +156,8 @@ impl FirstRoute {
         // If the headers cannot be decoded, `deaths` misses entries.
         let headers = message.headers().ok()?;
         Some(FirstRoute {
-            exchange: name(&headers, EXCHANGE)?,
-            key: name(&headers, ROUTING_KEY)?,
+            exchange: saved_copy::name(&headers, EXCHANGE)?,
+            key: saved_copy::name(&headers, ROUTING_KEY)?,
             cc: headers.get(CC).map(Value::into_owned),
         })
     }

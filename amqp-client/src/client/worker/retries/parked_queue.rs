@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use amqp_codec::ShortStr;
 
-use crate::client::consume::client_context::ConsumeState;
+use crate::client::consume::client_context::ClientContext;
 use crate::client::topology::description::safe_queues::keeping_failed_messages;
 use crate::client::topology::description::{Role, Topology};
 use crate::client::topology::facts::{Fact, QueueFacts};
@@ -47,7 +47,7 @@ pub(in crate::client) fn name(queue: &str) -> String {
 
 impl ParkedQueue {
     pub(super) fn new(
-        client: &ConsumeState,
+        client: &ClientContext,
         queue: &str,
         broker: Behaviour,
         quorum_is_requested: bool,
@@ -78,7 +78,7 @@ impl ParkedQueue {
     }
 
     /// Declares or finds the queue, and waits while it is unavailable.
-    pub(super) async fn declare(&self, client: &ConsumeState) -> Result<(), Error> {
+    pub(super) async fn declare(&self, client: &ClientContext) -> Result<(), Error> {
         match ensure_queue::declare_patiently(client, &self.declaration(), Role::Parked).await? {
             Presence::Missing(refusal) => {
                 return Err(ensure_queue::missing(refusal, ensure_queue::REMEDY));
@@ -113,7 +113,7 @@ impl ParkedQueue {
     }
 }
 
-fn facts(client: &ConsumeState, queue: &str) -> QueueFacts {
+fn facts(client: &ClientContext, queue: &str) -> QueueFacts {
     ShortStr::try_from(queue)
         .map(|queue| client.topology.facts(&queue))
         .unwrap_or_default()

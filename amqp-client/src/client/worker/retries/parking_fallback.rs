@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 use super::logs_and_metrics::Outcome;
 use super::parked_queue;
 use super::retry_queues::retry_queue;
-use crate::client::consume::client_context::ConsumeState;
+use crate::client::consume::client_context::ClientContext;
 use crate::client::consume::delivery::Delivery;
 use crate::client::publish::failure::{FailureReason, PublishFailure};
 use crate::client::publish::publisher::Publisher;
@@ -54,7 +54,7 @@ impl FallbackQueue {
     /// Publishes a message to the parked queue or, if that is down, to the fallback queue.
     pub(super) async fn park(
         &self,
-        client: &ConsumeState,
+        client: &ClientContext,
         publisher: &Publisher,
         message: Message,
     ) -> Result<Outcome, PublishFailure> {
@@ -88,7 +88,7 @@ impl FallbackQueue {
     }
 
     /// Declares the fallback queue if the parked queue is down. One that is full or missing answers at once.
-    async fn is_open(&self, client: &ConsumeState) -> bool {
+    async fn is_open(&self, client: &ClientContext) -> bool {
         let mut outage = self.outage.lock().await;
         if let Some((found, is_open)) = *outage
             && found.elapsed() < ASSUMED_OUTAGE

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use amqp_codec::{MethodId, ShortStr};
 
 use crate::client::broker_errors::{ErrorClass, is_refusal};
-use crate::client::consume::client_context::ConsumeState;
+use crate::client::consume::client_context::ClientContext;
 use crate::client::session::connections::Route;
 use crate::client::session::pool::Pool;
 use crate::client::topology::description::Topology;
@@ -64,12 +64,12 @@ pub(super) fn with_fanout(topology: Topology, exchange: &str, queue: &str) -> To
 }
 
 /// Returns `false` if the broker refuses an exchange or a binding.
-pub(super) async fn declare(client: &ConsumeState, fanouts: &Topology) -> Result<bool, Error> {
+pub(super) async fn declare(client: &ClientContext, fanouts: &Topology) -> Result<bool, Error> {
     is_accepted(|| client.topology.declare(fanouts.clone())).await
 }
 
 /// Whether the broker confirms that a fanout exists, or takes a message for it.
-pub(super) async fn exists(client: &ConsumeState, fanout: &str) -> Result<bool, Error> {
+pub(super) async fn exists(client: &ClientContext, fanout: &str) -> Result<bool, Error> {
     let reading = (MethodId::EXCHANGE_DECLARE, ShortStr::EMPTY);
     let ask = |pool: Arc<Pool>| async move {
         let channel = pool.channel().await?;

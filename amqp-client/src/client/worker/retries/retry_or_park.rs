@@ -19,16 +19,16 @@ use crate::client::consume::delivery::Delivery;
 use crate::client::metrics::snapshot::Failure;
 use crate::client::publish::failure::{FailureReason, PublishFailure};
 use crate::client::publish::publisher::Publisher;
-use crate::client::worker::client_context::WorkerState;
 use crate::client::worker::handlers::error::{Blame, Failed, excerpt};
 use crate::client::worker::handlers::outage::Outage;
 use crate::client::worker::handlers::stop::StopSignal;
 use crate::client::worker::handlers::waiting_retries::InMemoryRetries;
 use crate::client::worker::health_problems::{LONG_WAIT, Problem};
+use crate::client::worker::worker_state::WorkerState;
 use crate::error::{Chain, OneLine, UsageError};
 use crate::message::Message;
 
-pub(in crate::client) struct Failures {
+pub(in crate::client) struct RetryOrPark {
     pub(in crate::client) client: WorkerState,
     pub(in crate::client) publisher: Publisher,
     pub(in crate::client) queue: String,
@@ -84,7 +84,7 @@ impl<'d> Destination<'d> {
     }
 }
 
-impl Failures {
+impl RetryOrPark {
     /// A copy of a message from a stream would be appended to the stream, for all its readers.
     fn waits_in_worker(&self, delivery: &Delivery) -> bool {
         !self

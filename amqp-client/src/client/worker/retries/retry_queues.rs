@@ -20,7 +20,7 @@ use amqp_codec::ShortStr;
 
 use super::parked_queue::ParkedQueue;
 use super::retry_exchanges;
-use crate::client::consume::client_context::ConsumeState;
+use crate::client::consume::client_context::ClientContext;
 use crate::client::consume::stream::IsStream;
 use crate::client::event::NotDeclared;
 use crate::client::topology::description::safe_queues::{dead_lettering_to, keeping_dead_letters};
@@ -130,7 +130,7 @@ pub(in crate::client) fn is_parked(queue: &str) -> bool {
 
 impl FailureQueues {
     pub(in crate::client) fn new(
-        client: &ConsumeState,
+        client: &ClientContext,
         queue: &str,
         broker: Behaviour,
         parks_in_quorum: bool,
@@ -148,7 +148,7 @@ impl FailureQueues {
     /// if no retry waits in a queue.
     pub(super) async fn declare(
         &self,
-        client: &ConsumeState,
+        client: &ClientContext,
         queue: &str,
         schedule: Option<&Schedule>,
     ) -> Result<(), Error> {
@@ -167,7 +167,7 @@ impl FailureQueues {
 
     async fn declare_retries(
         &self,
-        client: &ConsumeState,
+        client: &ClientContext,
         queue: &str,
         schedule: Option<&Schedule>,
     ) -> Result<(), Error> {
@@ -232,7 +232,7 @@ impl RetryQueues {
 
     async fn declare(
         &mut self,
-        client: &ConsumeState,
+        client: &ClientContext,
         queue: &str,
         schedule: &Schedule,
     ) -> Result<(), Error> {
@@ -258,7 +258,7 @@ impl RetryQueues {
     /// Does in one round trip what [`declare_keyed`](Self::declare_keyed) does, if nothing fails.
     async fn try_all_keyed(
         &mut self,
-        client: &ConsumeState,
+        client: &ClientContext,
         queue: &str,
         delays: &[Duration],
     ) -> bool {
@@ -290,7 +290,7 @@ impl RetryQueues {
     /// last, when the rest of the way is known to be there.
     async fn declare_keyed(
         &mut self,
-        client: &ConsumeState,
+        client: &ClientContext,
         queue: &str,
         delays: &[Duration],
     ) -> Result<bool, Error> {
@@ -325,7 +325,7 @@ impl RetryQueues {
     /// Declares one keyed queue, and returns its name. Returns `None` if the broker refuses it.
     async fn add_keyed(
         &mut self,
-        client: &ConsumeState,
+        client: &ClientContext,
         queue: &str,
         number: usize,
         fixed_delay: Option<Duration>,
@@ -346,7 +346,7 @@ impl RetryQueues {
     /// Looks for the keyed queues that an operator has made, for the delays that have none yet.
     async fn find_keyed(
         &mut self,
-        client: &ConsumeState,
+        client: &ClientContext,
         queue: &str,
         delays: &[Duration],
     ) -> Result<(), Error> {
@@ -368,7 +368,7 @@ impl RetryQueues {
 
     async fn declare_unkeyed(
         &mut self,
-        client: &ConsumeState,
+        client: &ClientContext,
         queue: &str,
         delays: &[Duration],
     ) -> Result<(), Error> {
@@ -423,7 +423,7 @@ impl RetryQueues {
 
     async fn add(
         &mut self,
-        client: &ConsumeState,
+        client: &ClientContext,
         declare: QueueDeclare,
     ) -> Result<Presence, Error> {
         let presence = ensure_queue::declare_patiently(client, &declare, Role::Retries).await?;
@@ -457,7 +457,7 @@ pub(super) fn retry_queue(name: &str, queue: &str) -> QueueDeclare {
     dead_lettering_to(queue, QueueDeclare::new(name))
 }
 
-fn warn_if_retries_can_be_dropped(client: &ConsumeState, queue: &str) {
+fn warn_if_retries_can_be_dropped(client: &ClientContext, queue: &str) {
     if let Ok(queue) = ShortStr::try_from(queue).map(ShortStr::into_owned)
         && client.topology.drops_dead_letter_by_name(&queue)
     {

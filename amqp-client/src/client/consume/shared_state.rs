@@ -1,0 +1,299 @@
+//! The state that a subscription shares with its task and its deliveries. The [`SharedState`] keeps the
+//! [`lifecycle`] under one lock, and wakes those who wait for a change.
+
+mod registry;
+mod source;
+
+use std::sync::Arc;
+use std::task::Waker;
+
+use amqp_codec::ShortStr;
+use tokio::sync::Notify;
+
+pub(in crate::client) use self::registry::Registry;
+pub(super) use self::source::{Inlet, Source, Unsaved};
+use super::state::{Cause, Phase, PrefetchEvent, SubscriptionState, Trigger, Wake, WhoAcks};
+use super::stream::IsStream;
+use crate::api::{Consume, Consumer};
+use crate::client::topology::facts::QueueFacts;
+use crate::error::{Closed, Error};
+use crate::mutex::Mutex;
+
+/// Why a subscription was interrupted.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum Interruption {
+    /// The connection ended.
+    Connection(Arc<Closed>),
+    /// The channel was closed, for example because an ack took too long.
+    Channel(Arc<Closed>),
+    /// The broker cancelled the consumer, for example because the queue was deleted or moved.
+    Cancelled,
+}
+
+/// What a subscription shares with its owner, its deliveries and the client.
+pub(in crate::client) struct SharedState {
+    pub(super) consume: Consume,
+    pub(super) acks: WhoAcks,
+    /// Is held while a worker requeues messages that the unread ones must not overtake.
+    pub(super) requeuing: tokio::sync::Mutex<()>,
+    locked: Mutex<Locked>,
+    changed: Notify,
+}
+
+struct Locked {
+    state: SubscriptionState,
+    /// The consumer that was accepted last. It refers to the feed, so the owner must take it out in
+    /// the end. Its drop takes the lock.
+    source: Option<Arc<Source>>,
+    /// What the reader has yet to be told.
+    interruption: Option<Interruption>,
+    error: Option<Arc<Error>>,
+    reader: Option<Waker>,
+}
+
+pub(super) enum Next {
+    /// The reader may take one delivery. That counts as held before it leaves the buffer, so the
+    /// owner finds it in one of the two places.
+    Take(Arc<Source>, IsStream),
+    Wait,
+    Interrupted(Interruption),
+    End,
+}
+
+impl SharedState {
+    pub(super) fn new(consume: Consume, acks: WhoAcks) -> Arc<Self> {
+        let locked = Locked {
+            state: SubscriptionState::new(consume.prefetch, acks),
+            source: None,
+            interruption: None,
+            error: None,
+            reader: None,
+        };
+        Arc::new(SharedState {
+            consume,
+            acks,
+            requeuing: tokio::sync::Mutex::default(),
+            locked: Mutex::new(locked),
+            changed: Notify::new(),
+        })
+    }
+
+    pub(in crate::client) fn queue(&self) -> &ShortStr<'static> {
+        &self.consume.method.queue
+    }
+
+    #[cfg_attr(amqp_pauses, track_caller)]
+    pub(super) fn read<T>(&self, read: impl FnOnce(&SubscriptionState) -> T) -> T {
+        read(&self.locked.lock().state)
+    }
+
+    #[cfg_attr(amqp_pauses, track_caller)]
+    pub(super) fn phase(&self) -> Phase {
+        self.read(SubscriptionState::phase)
+    }
+
+    /// The prefetch limit for the next consumer, or 0 for none.
+    pub(super) fn prefetch(&self) -> u16 {
+        self.read(|state| state.unacked.limit())
+    }
+
+    /// Adds the broker's answers to what the topology states about the queue.
+    pub(super) fn facts(&self, stated: QueueFacts) -> QueueFacts {
+        stated.with(self.read(|state| state.answers))
+    }
+
+    /// Whether the queue is known to be a stream.
+    pub(super) fn is_stream(&self) -> bool {
+        self.read(|state| state.is_stream == IsStream::Yes)
+    }
+
+    pub(super) async fn wait_for(&self, holds: impl Fn(&SubscriptionState) -> bool) {
+        self.wait_until(|| self.read(&holds)).await;
+    }
+
+    /// Checks a condition after each change of the life, outside of the lock.
+    pub(super) async fn wait_until(&self, holds: impl Fn() -> bool) {
+        loop {
+            let changed = self.changed.notified();
+            if holds() {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    /// Returns what the reader does next. `waker` is woken when that changes.
+    #[inline]
+    pub(super) fn next(&self, waker: &Waker) -> Next {
+        // Cloning and dropping a waker run the executor's code, so both happen outside of the lock.
+        let mut spare: Option<Waker>;
+        let mut locked = self.locked.lock();
+        if !locked
+            .reader
+            .as_ref()
+            .is_some_and(|old| old.will_wake(waker))
+        {
+            drop(locked);
+            spare = Some(waker.clone());
+            locked = self.locked.lock();
+            std::mem::swap(&mut locked.reader, &mut spare);
+        }
+        let Locked {
+            state,
+            source,
+            interruption,
+            ..
+        } = &mut *locked;
+        if state.has_stopped() {
+            return Next::End;
+        }
+        match (interruption.take(), source) {
+            (Some(interruption), _) => Next::Interrupted(interruption),
+            (None, Some(source)) if state.hold() => Next::Take(source.clone(), state.is_stream),
+            (None, _) => Next::Wait,
+        }
+    }
+
+    /// Changes the life in a way that says who has to know.
+    #[inline]
+    pub(super) fn step(&self, step: impl FnOnce(&mut SubscriptionState) -> Wake) {
+        let wake: Wake = step(&mut self.locked.lock().state);
+        if wake != Wake::Nobody {
+            self.wake(wake);
+        }
+    }
+
+    /// Changes the life, and wakes everybody.
+    #[cfg_attr(amqp_pauses, track_caller)]
+    pub(super) fn change<T>(&self, change: impl FnOnce(&mut SubscriptionState) -> T) -> T {
+        self.change_locked(|locked| change(&mut locked.state))
+    }
+
+    #[cfg_attr(amqp_pauses, track_caller)]
+    fn change_locked<T>(&self, change: impl FnOnce(&mut Locked) -> T) -> T {
+        let result: T = change(&mut self.locked.lock());
+        self.wake(Wake::Everybody);
+        result
+    }
+
+    fn wake(&self, wake: Wake) {
+        let reader: Option<Waker> = self.locked.lock().reader.take();
+        if let Some(reader) = reader {
+            reader.wake();
+        }
+        if wake == Wake::Everybody {
+            self.changed.notify_waiters();
+        }
+    }
+
+    #[cfg_attr(amqp_pauses, track_caller)]
+    pub(super) fn advance(&self, trigger: Trigger) {
+        self.change(|state| state.advance(trigger));
+    }
+
+    pub(super) fn note(&self, event: PrefetchEvent) {
+        self.change(|state| state.unacked.prefetch.note(event));
+    }
+
+    /// Makes `source` the current consumer.
+    pub(super) fn accept(&self, source: &Arc<Source>) {
+        self.change_locked(|locked| {
+            locked.state.advance(Trigger::Accepted(source.key));
+            locked.source.replace(source.clone())
+        });
+    }
+
+    /// The consumer that was accepted last.
+    pub(super) fn source(&self) -> Option<Arc<Source>> {
+        self.locked.lock().source.clone()
+    }
+
+    /// Gives up the consumer that was accepted last, and returns it.
+    pub(super) fn take_source(&self) -> Option<Arc<Source>> {
+        self.change_locked(|locked| {
+            locked.state.advance(Trigger::Interrupted);
+            locked.source.take()
+        })
+    }
+
+    pub(super) fn tell_reader(&self, interruption: Interruption) {
+        self.change_locked(|locked| locked.interruption.replace(interruption));
+    }
+
+    /// Hands out no more deliveries, and makes the owner end the consumer.
+    pub(in crate::client) fn stop(&self) {
+        self.advance(Trigger::Stop(Cause::Asked));
+    }
+
+    /// Like [`stop`](Self::stop), with an error for the application.
+    pub(super) fn fail(&self, error: Error) {
+        self.change_locked(|locked| {
+            locked.state.advance(Trigger::Stop(Cause::Failed));
+            locked.error.replace(Arc::new(error))
+        });
+    }
+
+    pub(super) fn error(&self) -> Option<Arc<Error>> {
+        self.locked.lock().error.clone()
+    }
+
+    pub(super) fn take_error(&self) -> Option<Arc<Error>> {
+        self.locked.lock().error.take()
+    }
+
+    // ----- the client's questions -----
+
+    /// Waits until the subscription has tried to consume on this session, or will not try soon.
+    pub(in crate::client) async fn tried(&self, session: u64) {
+        let has_tried =
+            |state: &SubscriptionState| state.tried_session.is_none_or(|tried| tried >= session);
+        self.wait_for(|state| state.has_stopped() || has_tried(state))
+            .await;
+    }
+
+    /// Whether the application expects deliveries, but has no consumer that can get them.
+    pub(in crate::client) fn lacks_consumer(&self) -> bool {
+        use Phase::*;
+        // The phase is read last. A consumer never starts again, and before the client cancels one,
+        // it changes the phase.
+        let has_ended =
+            |source: &Arc<Source>| !source.consumer.as_ref().is_some_and(Consumer::is_active);
+        let ended = self.source().filter(has_ended).map(|source| source.key);
+        self.read(|state| match state.phase() {
+            Starting | Replacing(_) | Changing | HandingOver => false,
+            Checking | Active => state.current() == ended,
+            Waiting | Emptying | Resuming => true,
+            Stopping(cause) | Released(cause) | Ended(cause) => cause == Cause::Failed,
+        })
+    }
+
+    pub(in crate::client) fn has_consumer(&self) -> bool {
+        self.ask_consumer(Consumer::is_active)
+    }
+
+    /// Whether the unread deliveries keep the connection from being read.
+    pub(in crate::client) fn has_full_buffer(&self) -> bool {
+        self.ask_consumer(Consumer::stalls)
+    }
+
+    fn ask_consumer(&self, ask: fn(&Consumer) -> bool) -> bool {
+        self.source()
+            .is_some_and(|source| source.consumer.as_ref().is_some_and(ask))
+    }
+
+    /// Whether a worker leaves a failed message unacked, because the broker refuses its copy.
+    pub(in crate::client) fn holds_uncopied(&self) -> bool {
+        self.read(|state| state.unacked.holds_uncopied())
+    }
+
+    /// Whether deliveries that nobody will settle fill the prefetch limit, so that the broker sends
+    /// no more.
+    pub(in crate::client) fn is_stalled(&self) -> bool {
+        self.read(|state| {
+            state.current().is_some_and(|key| {
+                state.unacked.room(key) == Some(0) && !state.unacked.is_full_of_oversized(key)
+            })
+        })
+    }
+}

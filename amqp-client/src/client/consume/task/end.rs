@@ -1,0 +1,328 @@
+//! The one order in which a consumer ends:
+//!
+//! 1. Hand out no more deliveries.
+//! 2. Wait for those that the application holds.
+//! 3. Cancel, and wait for cancel-ok. That makes the acks take effect, and lets the next single active consumer begin.
+//! 4. Requeue the unread deliveries with basic.nack, which does not count as a failure since
+//!    RabbitMQ 4.3. Save copies of those that the queue would drop.
+//! 5. Close the channel.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use amqp_codec::{ReplyCode, ShortStr};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::save;
+use crate::api::Consumer;
+use crate::client::consume::client_context::ClientContext;
+use crate::client::consume::shared_state::{SharedState, Source};
+use crate::client::consume::state::Phase::{Ended, Released};
+use crate::client::consume::state::{
+    Cause, Occasion, RequeueOrCopy, Returning, SubscriptionState, Trigger, Unacked, WhoAcks,
+};
+use crate::client::topology::facts::{Fact, QueueFacts};
+use crate::driver::Unread;
+
+/// How long an ending consumer waits for the application, and keeps unread messages from others.
+/// Nothing tells when the application will settle what it holds, and it can still do so afterwards.
+const TIME_TO_SETTLE: Duration = Duration::from_secs(1);
+
+/// How long a queue with a backlog gets to fill the prefetch limit. The broker does not say that it has no more to
+/// send. If the time is too short, the cancel can cross deliveries or change their order.
+const REFILL_TIME: Duration = Duration::from_millis(500);
+
+/// Ends the last consumer of a subscription that has stopped. `facts` are those of its queue.
+pub(in crate::client::consume) async fn end(
+    client: &ClientContext,
+    shared: &SharedState,
+    source: &Source,
+    facts: QueueFacts,
+) {
+    let was_dropped = shared.phase().cause() == Some(Cause::Dropped);
+    let known = shared.facts(facts);
+    let patience = async |consumer: &Consumer| {
+        // A late cancel could delete a queue that the application has declared again.
+        if was_dropped && known.auto_delete == Fact::Yes {
+            return;
+        }
+        // A worker for batches has read everything, and its last acks would only fetch more. If
+        // those have failed before, their limit matters more than a standby that may not exist.
+        let may_vanish = known.auto_delete != Fact::No;
+        let keeps_others_out = shared.consume.method.exclusive
+            || match known.single_active {
+                Fact::Yes => true,
+                Fact::Unknown => !source.is_guarded,
+                Fact::No => false,
+            };
+        if shared.acks == WhoAcks::InBatches && !keeps_others_out && !may_vanish {
+            return;
+        }
+        if known.single_active == Fact::Yes
+            || shared.acks == WhoAcks::InBatches
+            || (shared.acks == WhoAcks::ByWorker && may_vanish)
+        {
+            consumer.ended().await;
+        } else if was_dropped || consumer.wait_for_unread(1).await.is_ok() {
+            let _ = timeout(TIME_TO_SETTLE, consumer.ended()).await;
+        }
+    };
+    if let Some(consumer) = &source.consumer {
+        tokio::select! {
+            biased;
+            () = source.drained() => {}
+            _ = timeout(client.options.close_deadline(), patience(consumer)) => {}
+        }
+    }
+    release(client, source, facts).await;
+    tell_guard(source, facts);
+    if shared.read(|state| state.unacked.guard.has_found_danger()) {
+        client.subscriptions.note_near_limit(shared.queue());
+    }
+    shared.advance(Trigger::Released);
+    close(client, source, facts).await;
+}
+
+/// Tells the guard how near to their limit the unread messages of a consumer were when it ended.
+pub(in crate::client::consume) fn tell_guard(source: &Source, facts: QueueFacts) {
+    let consumer = source.consumer.as_ref().filter(|_| source.needs_acks());
+    let highest_count = consumer.and_then(|consumer| consumer.unread().highest_count);
+    let limit = source.limit(facts);
+    let shared = &source.shared;
+    shared.change(|state| state.unacked.guard.consumer_ended(highest_count, &limit));
+}
+
+/// Cancels a consumer at a moment when its prefetch limit is full, because a delivery that crosses
+/// the cancel loses its place, and can count as failed. Gives up if the queue has too few messages
+/// for that. Nobody may read meanwhile.
+pub(in crate::client::consume) async fn cancel_when_full(
+    source: &Source,
+    consumer: &Consumer,
+    successor: Option<&Source>,
+) {
+    loop {
+        let before = source.ask(Unacked::held_of);
+        let cancel = consumer.cancel_when_unsettled(unsettled_when_full(source, successor));
+        // Each settlement fetches another delivery, which gets the whole time too.
+        if timeout(REFILL_TIME, cancel).await.is_ok() || source.ask(Unacked::held_of) == before {
+            return;
+        }
+    }
+}
+
+/// How many unsettled deliveries on its channel prove that a consumer's limit is full.
+fn unsettled_when_full(source: &Source, successor: Option<&Source>) -> usize {
+    let limit = |source: &Source| usize::from(source.consume.prefetch);
+    if source.committer.is_none() {
+        return limit(source);
+    }
+    let earlier = source.ask(Unacked::held_of_others);
+    earlier as usize + limit(source) + successor.map_or(0, limit)
+}
+
+/// Ends a source without waiting in step 2. Held deliveries stay valid for as long as the broker allows.
+pub(in crate::client::consume) fn end_in_background(
+    client: &Arc<ClientContext>,
+    source: Arc<Source>,
+    facts: QueueFacts,
+) {
+    let runtime = &client.connections.runtime;
+    let (client, open) = (client.clone(), client.open_consumers.subscribe());
+    let shared: Arc<SharedState> = source.shared.clone();
+    let ending = async move {
+        release(&client, &source, facts).await;
+        keep_too_large(&source).await;
+        close(&client, &source, facts).await;
+    };
+    runtime.spawn(delay_close(open, shared, Box::pin(ending)));
+}
+
+/// Takes a consumer through step 4, before the client closes its connection.
+pub(in crate::client::consume) async fn retire(
+    client: &ClientContext,
+    source: &Source,
+    facts: QueueFacts,
+) {
+    // A commit must not publish while the topology is not restored.
+    if let Some(consumer) = source
+        .consumer
+        .as_ref()
+        .filter(|_| source.committer.is_none())
+    {
+        // Where a requeue counts, the unread deliveries are better handled.
+        if source.broker.counts_requeues && !source.situation(facts).may_lose_crossing_delivery() {
+            source.shared.advance(Trigger::ConsumerEnded);
+            consumer.cancel_once();
+        } else {
+            source.shared.advance(Trigger::Interrupted);
+        }
+        let _ = timeout(TIME_TO_SETTLE, source.drained()).await;
+    }
+    source.shared.advance(Trigger::Interrupted);
+    release(client, source, facts).await;
+    let _ = source.channel.flush().await;
+}
+
+/// Ends a consumer that nobody has read.
+pub(in crate::client::consume) async fn end_probe(
+    client: &ClientContext,
+    probe: &Source,
+    facts: QueueFacts,
+) {
+    release(client, probe, facts).await;
+    close(client, probe, facts).await;
+}
+
+/// Runs the task of a consumer. `Client::close` waits for it through `open`, unless the stop of its
+/// worker has already done so in vain.
+pub(in crate::client::consume) async fn delay_close(
+    open: watch::Receiver<()>,
+    shared: Arc<SharedState>,
+    mut task: Pin<Box<impl Future<Output = ()>>>,
+) {
+    tokio::select! {
+        biased;
+        () = &mut task => return,
+        () = shared.wait_for(|state| state.is_overdue) => drop(open),
+    }
+    task.await;
+}
+
+/// Keeps the messages that are too large from coming again, for as long as the subscription consumes.
+async fn keep_too_large(source: &Source) {
+    let is_released = |state: &SubscriptionState| matches!(state.phase(), Released(_) | Ended(_));
+    if source.ask(Unacked::may_keep_channel) {
+        tokio::select! {
+            biased;
+            _ = source.channel.closed() => {}
+            () = source.shared.wait_for(is_released) => {}
+        }
+    }
+}
+
+/// Waits until the dropped subscriptions to a queue have given their messages back, so that the next reader gets them
+/// in order, and finds no exclusive consumer.
+pub(in crate::client::consume) async fn wait_for_dropped(
+    client: &ClientContext,
+    queue: &ShortStr<'_>,
+) {
+    let released = async {
+        for shared in client.subscriptions.dropped(queue) {
+            shared
+                .wait_for(|state| matches!(state.phase(), Released(_) | Ended(_)))
+                .await;
+        }
+    };
+    // The broker's cancel-ok gets as long as the application. After that, the messages come later.
+    let _ = timeout(2 * TIME_TO_SETTLE, released).await;
+}
+
+/// Steps 3 and 4. After a timeout the next step follows, because the broker requeues whatever stays unsettled.
+async fn release(client: &ClientContext, source: &Source, facts: QueueFacts) {
+    let Some(consumer) = &source.consumer else {
+        return;
+    };
+    let is_drained = source.shared.read(|state| state.is_drained(source.key));
+    if is_drained && hands_over_by_closing(source, consumer, facts).await {
+        let _ = source
+            .channel
+            .close_with(ReplyCode::REPLY_SUCCESS, "")
+            .await;
+    } else {
+        if source.needs_acks() && source.situation(facts).may_lose_crossing_delivery() {
+            cancel_when_full(source, consumer, None).await;
+        }
+        consumer.stop();
+        let ended = timeout(client.options.call_deadline(), consumer.ended()).await;
+        if ended.is_err() && !source.needs_acks() {
+            // The broker goes on delivering until it reads the cancel.
+            client.report_loss(source.queue(), None);
+        }
+        save::unread(client, source, consumer, &source.limit(facts)).await;
+        commit_requeues(client, source).await;
+    }
+    report_unread(client, source, consumer, facts);
+}
+
+/// In transaction mode a requeue needs a commit. The close of the channel would do too, but it waits for the held
+/// deliveries, and counts as a failure. Is cancel safe.
+pub(in crate::client::consume) async fn commit_requeues(client: &ClientContext, source: &Source) {
+    if let Some(committer) = source.committer.clone() {
+        // A commit that is dropped before its answer closes the channel.
+        let deadline = client.options.call_deadline();
+        let flush = async move { timeout(deadline, committer.flush()).await };
+        let _ = client.connections.runtime.spawn(flush).await;
+    }
+}
+
+/// Whether to skip steps 3 and 4, to keep the order of a queue with a single active consumer. After a cancel, the next
+/// consumer gets later messages before the unread ones are back. A close does both in one step.
+///
+/// A full prefetch limit proves that all acks are in effect.
+async fn hands_over_by_closing(source: &Source, consumer: &Consumer, facts: QueueFacts) -> bool {
+    let Some(room) = source.ask(Unacked::room).filter(|_| source.needs_acks()) else {
+        return false;
+    };
+    let limit = source.limit(facts);
+    let closes = |count| {
+        limit.requeue_or_copy(Occasion::HandOver, Returning::with_count(count))
+            == RequeueOrCopy::Close
+    };
+    closes(0)
+        && matches!(
+            timeout(REFILL_TIME, consumer.wait_for_unread(room as usize)).await,
+            Ok(Ok(()))
+        )
+        && closes(consumer.unread().highest_count.unwrap_or(0))
+}
+
+fn report_unread(client: &ClientContext, source: &Source, consumer: &Consumer, facts: QueueFacts) {
+    let unread: Unread = consumer.unread();
+    match unread.highest_count {
+        _ if source.shared.is_stream() => {}
+        Some(count) if source.needs_acks() => {
+            save::report(client, source, count, &source.limit(facts))
+        }
+        _ if unread.count > 0 => client.report_loss(source.queue(), Some(unread.count as u64)),
+        _ => {}
+    }
+}
+
+/// Step 5, as soon as the application holds no delivery.
+async fn close(client: &ClientContext, source: &Source, facts: QueueFacts) {
+    tokio::select! {
+        biased;
+        _ = source.channel.closed() => {}
+        () = source.drained() => {}
+    }
+    let limit = source.limit(facts);
+    if save::save_waiting(client, source, &limit).await {
+        commit_requeues(client, source).await;
+    }
+    if let Some(count) = source.ask(Unacked::highest_too_large) {
+        source.channel.requeue_too_large();
+        save::report(client, source, count, &limit);
+    }
+    let is_last: bool = source
+        .committer
+        .as_ref()
+        .is_none_or(|committer| committer.remove_consumer());
+    if is_last && source.channel.close_reason().is_none() {
+        commit_requeues(client, source).await;
+        match source.committer.is_none() && source.channel.is_finished() {
+            // The reply would prove nothing new.
+            true => source.channel.start_close(),
+            // If the close fails, the channel ends with its connection.
+            false => drop(source.channel.close().await),
+        }
+    }
+    let abandoned: u64 = source
+        .shared
+        .change(|state| state.unacked.close(source.key));
+    client.recorder.taken_back(abandoned);
+    source.drained().await;
+    // A worker has the only copy of a message that the end of the channel took over its limit.
+    save::save_waiting(client, source, &limit).await;
+}
