@@ -11,10 +11,11 @@ use super::client_context::ClientContext;
 use super::delivery::{Delivery, Received};
 use super::shared_state::{Inlet, SharedState, Source};
 use super::state::{Cause, DeliveryLimit, Occasion, RequeueOrCopy, Trigger, WhoAcks};
-use super::stream::{IsStream, Track};
+use super::stream::Track;
 use super::task::{end, save};
 use crate::api::{Channel, Consume};
 use crate::client::session::pool::{GetCall, GetChannel, Pool};
+use crate::client::topology::facts::Fact;
 use crate::error::{Error, ErrorKind, UsageError};
 
 /// One use of the shared channel.
@@ -27,7 +28,7 @@ pub(in crate::client) async fn get(
     let consume = Consume::new(queue);
     let queue = &consume.method()?.queue;
     let _use = client.topology.use_queue(queue);
-    if IsStream::declared(&consume, &client.topology) == IsStream::Yes {
+    if client.topology.states_stream(&consume) == Fact::Yes {
         return Err(UsageError::NotForStreams(MethodId::BASIC_GET).into());
     }
     end::wait_for_dropped(client, queue).await;
@@ -72,7 +73,7 @@ pub(in crate::client) async fn get(
             source.save_later(&got.delivery);
         }
         hold_until_settled(client.clone(), share, source.clone(), limit);
-        let received = Received::new(client.clone(), source, got.delivery, IsStream::No);
+        let received = Received::new(client.clone(), source, got.delivery, Fact::No);
         Delivery::new(received)
     }))
 }

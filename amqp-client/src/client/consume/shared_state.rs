@@ -13,9 +13,8 @@ use tokio::sync::Notify;
 pub(in crate::client) use self::registry::Registry;
 pub(super) use self::source::{Inlet, Source, Unsaved};
 use super::state::{Cause, Phase, PrefetchEvent, SubscriptionState, Trigger, Wake, WhoAcks};
-use super::stream::IsStream;
 use crate::api::{Consume, Consumer};
-use crate::client::topology::facts::QueueFacts;
+use crate::client::topology::facts::{Fact, QueueFacts};
 use crate::error::{Closed, Error};
 use crate::mutex::Mutex;
 
@@ -55,7 +54,7 @@ struct Locked {
 pub(super) enum Next {
     /// The reader may take one delivery. That counts as held before it leaves the buffer, so the
     /// owner finds it in one of the two places.
-    Take(Arc<Source>, IsStream),
+    Take(Arc<Source>, Fact),
     Wait,
     Interrupted(Interruption),
     End,
@@ -105,7 +104,7 @@ impl SharedState {
 
     /// Whether the queue is known to be a stream.
     pub(super) fn is_stream(&self) -> bool {
-        self.read(|state| state.is_stream == IsStream::Yes)
+        self.read(|state| state.answers.is_stream == Fact::Yes)
     }
 
     pub(super) async fn wait_for(&self, holds: impl Fn(&SubscriptionState) -> bool) {
@@ -150,7 +149,9 @@ impl SharedState {
         }
         match (interruption.take(), source) {
             (Some(interruption), _) => Next::Interrupted(interruption),
-            (None, Some(source)) if state.hold() => Next::Take(source.clone(), state.is_stream),
+            (None, Some(source)) if state.hold() => {
+                Next::Take(source.clone(), state.answers.is_stream)
+            }
             (None, _) => Next::Wait,
         }
     }

@@ -5,7 +5,7 @@ mod bookmark;
 pub(super) mod end;
 mod exclusive_ignored;
 mod open;
-pub(in crate::client) mod peek;
+mod peek;
 mod questions;
 mod replace;
 pub(super) mod save;
@@ -178,8 +178,12 @@ impl Task {
             }
             self.lower_prefetch_after(&source);
             // The next consumer may find another queue of that name.
-            self.shared
-                .change(|state| state.answers = Answers::default());
+            self.shared.change(|state| {
+                state.answers = Answers {
+                    is_stream: state.answers.is_stream,
+                    ..Answers::default()
+                }
+            });
             let ended = Ended {
                 has_counted: interruption.is_some() && source.counts_returns(),
                 may_have_timed_out: source.is_revoked() && source.may_have_timed_out(),

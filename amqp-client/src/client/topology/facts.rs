@@ -47,7 +47,24 @@ pub(in crate::client) struct QueueFacts {
 #[derive(Debug, Clone, Copy, Default)]
 pub(in crate::client) struct Answers {
     pub(in crate::client) queue_type: Option<QueueType>,
+    /// Can be known without the type, from what a consumer has met.
+    pub(in crate::client) is_stream: Fact,
     pub(in crate::client) single_active: Fact,
+}
+
+impl Answers {
+    pub(super) fn of_type(queue_type: Option<QueueType>) -> Self {
+        let is_stream = match queue_type {
+            Some(QueueType::Stream) => Fact::Yes,
+            Some(_) => Fact::No,
+            None => Fact::Unknown,
+        };
+        Answers {
+            queue_type,
+            is_stream,
+            single_active: Fact::Unknown,
+        }
+    }
 }
 
 impl Fact {

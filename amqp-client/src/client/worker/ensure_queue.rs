@@ -11,10 +11,10 @@ use crate::boxed::SyncBoxed;
 use crate::client::backoff::Backoff;
 use crate::client::broker_errors::{ErrorClass, is_refusal};
 use crate::client::consume::client_context::ClientContext;
-use crate::client::consume::stream::IsStream;
 use crate::client::event::NotDeclared;
 use crate::client::session::pool::Pool;
 use crate::client::topology::description::{Role, Topology};
+use crate::client::topology::facts::Fact;
 use crate::client::topology::undeclared::TopologyError;
 use crate::declare::{QueueDeclare, QueueInfo};
 use crate::error::{Chain, Error};
@@ -119,23 +119,18 @@ pub(super) async fn inspect(
 
 /// Whether a queue is a stream. `Unknown` if the broker cannot tell, or the user may not ask.
 /// Fails if it does not answer.
-pub(super) async fn is_stream(client: &ClientContext, queue: &str) -> Result<IsStream, Error> {
+pub(super) async fn is_stream(client: &ClientContext, queue: &str) -> Result<Fact, Error> {
     let consume = Consume::new(queue);
-    let declared = IsStream::declared(&consume, &client.topology);
-    if declared != IsStream::Unknown {
+    let declared = client.topology.states_stream(&consume);
+    if declared != Fact::Unknown {
         return Ok(declared);
     }
     let queue: &ShortStr<'static> = &consume.method.queue;
-    let probe = |pool: Arc<Pool>| async move {
-        if !pool.connection.broker().refuses_offset_without_stream {
-            return Ok(IsStream::Unknown);
-        }
-        crate::client::consume::task::peek::ask_type(client, &pool, queue).await
-    };
+    let probe = |pool: Arc<Pool>| async move { client.topology.ask_queue_type(&pool, queue).await };
     let reading = (MethodId::BASIC_CONSUME, queue.clone());
     match client.read_queue(&reading, probe).await {
-        Err(error) if is_refusal(&error) => Ok(IsStream::Unknown),
-        answer => answer,
+        Err(error) if is_refusal(&error) => Ok(Fact::Unknown),
+        answers => Ok(answers?.is_stream),
     }
 }
 

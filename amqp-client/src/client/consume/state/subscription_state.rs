@@ -25,7 +25,6 @@ use super::poison_guard::PoisonGuard;
 use super::replacement_plan::Reason;
 use super::unacked::{ConsumerKey, Unacked};
 use super::who_acks::WhoAcks;
-use crate::client::consume::stream::IsStream;
 use crate::client::topology::facts::Answers;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -147,7 +146,7 @@ pub(in crate::client) struct SubscriptionState {
     phase: Phase,
     current: Option<ConsumerKey>,
     pub(in crate::client) unacked: Unacked,
-    pub(in crate::client) is_stream: IsStream,
+
     /// The last session on which the subscription has tried to consume. `None` if recovery need not
     /// wait for it.
     pub(in crate::client) tried_session: Option<u64>,

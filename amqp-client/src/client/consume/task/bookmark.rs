@@ -16,9 +16,10 @@ use crate::client::broker_errors::ErrorClass;
 use crate::client::consume::client_context::ClientContext;
 use crate::client::consume::shared_state::{Inlet, SharedState, Source};
 use crate::client::consume::state::{PrefetchEvent, Trigger};
-use crate::client::consume::stream::{IsStream, Mark, Start, Track};
+use crate::client::consume::stream::{Mark, Start, Track};
 use crate::client::event::ClientEvent;
 use crate::client::session::pool::Pool;
+use crate::client::topology::facts::Fact;
 use crate::declare::StreamOffset;
 use crate::error::{Error, OneLine};
 use crate::proto::{Behaviour, STREAM_OFFSET};
@@ -65,10 +66,10 @@ impl Bookmark {
         let offset = consume.method.arguments.get(STREAM_OFFSET);
         let is_stream = match offset {
             // A stream refuses such a consumer.
-            None if consume.method.no_ack || consume.prefetch == 0 => IsStream::No,
-            Some(_) | None => IsStream::declared(consume, &client.topology),
+            None if consume.method.no_ack || consume.prefetch == 0 => Fact::No,
+            Some(_) | None => client.topology.states_stream(consume),
         };
-        let can_pin: bool = is_stream == IsStream::Yes && broker.counts_streams;
+        let can_pin: bool = is_stream == Fact::Yes && broker.counts_streams;
         let named: Option<StreamOffset> = match offset.as_ref().map(|offset| offset.as_str()) {
             _ if !can_pin || consume.method.no_ack => None,
             None | Some(Some("next")) => Some(StreamOffset::Next),
@@ -88,7 +89,7 @@ impl Bookmark {
         let inlet: Inlet = open::open(client, pool, &first, shared.acks).await?;
         shared.note(PrefetchEvent::Applied(first.prefetch));
         let source = Source::new(shared, inlet, track.clone());
-        shared.change(|state| state.is_stream = is_stream);
+        shared.change(|state| state.answers.is_stream = is_stream);
         let bookmark = Bookmark {
             start: start.unwrap_or(Start::At(StreamOffset::First)),
             since,
@@ -105,7 +106,7 @@ impl Bookmark {
 
     /// Whether the type of the queue is unknown, and the broker can tell it.
     pub(in crate::client::consume) fn can_find_type(&self) -> bool {
-        self.is_stream() == IsStream::Unknown && self.broker().refuses_offset_without_stream
+        self.is_stream() == Fact::Unknown && self.broker().refuses_offset_without_stream
     }
 
     fn broker(&self) -> Behaviour {
@@ -113,20 +114,23 @@ impl Bookmark {
     }
 
     fn may_probe(&self) -> bool {
-        self.is_stream() == IsStream::Yes || self.can_find_type()
+        self.is_stream() == Fact::Yes || self.can_find_type()
     }
 
-    fn is_stream(&self) -> IsStream {
-        self.shared.read(|state| state.is_stream)
+    fn is_stream(&self) -> Fact {
+        self.shared.read(|state| state.answers.is_stream)
     }
 
-    fn set_type(&self, is_stream: IsStream) {
-        self.shared.change(|state| state.is_stream = is_stream);
+    fn set_type(&self, is_stream: Fact) {
+        self.shared
+            .change(|state| state.answers.is_stream = is_stream);
     }
 
     /// Asks the broker whether the queue is a stream, without waiting for a delivery.
     pub(in crate::client::consume) async fn find_type(&mut self) -> Result<(), Error> {
-        self.set_type(peek::ask_type(&self.client, &self.pool, self.shared.queue()).await?);
+        let topology = &self.client.topology;
+        let answers = topology.ask_queue_type(&self.pool, self.shared.queue());
+        self.set_type(answers.await?.is_stream);
         Ok(())
     }
 
@@ -139,7 +143,7 @@ impl Bookmark {
     /// offset that it lacks would be silent, and without a probe only the start of the stream is
     /// sure to skip nothing.
     pub(in crate::client::consume) fn note_cancel(&mut self) {
-        if self.is_stream() == IsStream::Unknown && !self.may_probe() {
+        if self.is_stream() == Fact::Unknown && !self.may_probe() {
             self.start_over();
         }
     }
@@ -152,7 +156,7 @@ impl Bookmark {
         let prefetch: u16 = self.shared.prefetch();
         let consume: Consume = self.shared.consume.clone().prefetch(prefetch);
         let inlet: Inlet = match predecessor {
-            _ if self.is_stream() != IsStream::No => self.open_at_position(&consume).await?,
+            _ if self.is_stream() != Fact::No => self.open_at_position(&consume).await?,
             Some(old) if old.committer.is_some() => {
                 open::open_beside(&self.client, &self.pool, consume, old).await?
             }
@@ -178,7 +182,7 @@ impl Bookmark {
         let opened = match self.offset() {
             Start::At(offset) => self.open(&at(offset)).await,
             Start::Before(_)
-                if self.broker().starts_at_oldest && self.is_stream() == IsStream::Unknown =>
+                if self.broker().starts_at_oldest && self.is_stream() == Fact::Unknown =>
             {
                 self.open(consume).await
             }
@@ -196,10 +200,10 @@ impl Bookmark {
             },
         };
         match &opened {
-            Ok(_) if self.broker().refuses_offset_without_stream => self.set_type(IsStream::Yes),
+            Ok(_) if self.broker().refuses_offset_without_stream => self.set_type(Fact::Yes),
             Err(error) if peek::is_no_stream(error) => {
                 let inlet: Inlet = self.open(consume).await?;
-                self.set_type(IsStream::No);
+                self.set_type(Fact::No);
                 return Ok(inlet);
             }
             Err(error) if ErrorClass::of(error) == ErrorClass::Gone => _ = self.start_over(),
@@ -241,7 +245,7 @@ impl Bookmark {
         &mut self,
         consumer: &Consumer,
     ) -> Result<(), Replaced> {
-        if self.is_stream() == IsStream::No {
+        if self.is_stream() == Fact::No {
             return Ok(());
         }
         tokio::select! {
@@ -253,7 +257,7 @@ impl Bookmark {
             Some(Some(first)) => first,
             // A stream puts an offset on each message.
             Some(None) => {
-                self.set_type(IsStream::No);
+                self.set_type(Fact::No);
                 return Ok(());
             }
             None => return Ok(()),
@@ -262,13 +266,13 @@ impl Bookmark {
             Some(anchor) if first == anchor => None,
             // LavinMQ reads an offset beyond the end as `next`.
             Some(anchor) if first.offset <= anchor.offset => return Err(self.start_over()),
-            _ if self.is_origin(first) && self.is_stream() == IsStream::Yes => Some(first),
+            _ if self.is_origin(first) && self.is_stream() == Fact::Yes => Some(first),
             _ => self.oldest().await,
         };
         if oldest.is_some_and(|oldest| self.contradicts_origin(oldest)) {
             return Err(self.start_over());
         }
-        if self.is_stream() == IsStream::Unknown && !self.may_probe() && self.anchor.is_none() {
+        if self.is_stream() == Fact::Unknown && !self.may_probe() && self.anchor.is_none() {
             let queue = OneLine(self.shared.queue());
             tracing::warn!(%queue, "the queue may be a stream, and this broker cannot tell: name its type in the topology");
         }
@@ -313,7 +317,7 @@ impl Bookmark {
     fn start_at(&self, first: Mark, oldest: Option<Mark>) {
         let lost = self.track.position.lock().start_at(first);
         let lost = match self.start {
-            _ if self.is_stream() != IsStream::Yes => Some(0),
+            _ if self.is_stream() != Fact::Yes => Some(0),
             _ if self.anchor.is_some() => Some(lost),
             _ if self.is_origin(first) || oldest.is_some_and(|mark| mark.offset < first.offset) => {
                 Some(0)
@@ -361,7 +365,7 @@ impl Bookmark {
         let queue = self.shared.queue();
         let probe = peek::probe(&self.client, &self.pool, queue, StreamOffset::First);
         let probe: Option<Inlet> = probe.await.ok()?;
-        self.set_type(probe.as_ref().map_or(IsStream::No, |_| IsStream::Yes));
+        self.set_type(probe.as_ref().map_or(Fact::No, |_| Fact::Yes));
         peek::message_of(&self.client, &probe?).await
     }
 
@@ -370,7 +374,7 @@ impl Bookmark {
         self.track = Track::default();
         self.start = Start::At(StreamOffset::First);
         let known = self.anchor.take().or(self.origin.take());
-        if known.is_some() && self.is_stream() == IsStream::Yes {
+        if known.is_some() && self.is_stream() == Fact::Yes {
             let queue = self.shared.queue().clone();
             let event = ClientEvent::StreamReplaced { queue };
             self.client.options.report(event);

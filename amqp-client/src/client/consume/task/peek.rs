@@ -1,8 +1,7 @@
-//! Asks the broker about a stream.
+//! Looks at the messages of a stream with a short-lived consumer.
 //!
-//! No method tells the type of a queue, and anybody can put the header `x-stream-offset` on a message. But RabbitMQ
-//! refuses the consumer argument `x-stream-offset` on other queues. Other brokers are asked only about a known stream,
-//! because the question is a consumer, which would take a message from any other queue.
+//! RabbitMQ refuses such a consumer on other queues. Other brokers are asked only about a known
+//! stream, because the consumer would take a message from any other queue.
 
 use std::sync::Arc;
 
@@ -14,21 +13,11 @@ use crate::api::Consume;
 use crate::client::consume::client_context::ClientContext;
 use crate::client::consume::shared_state::Inlet;
 use crate::client::consume::state::WhoAcks;
-use crate::client::consume::stream::{IsStream, Mark};
+use crate::client::consume::stream::Mark;
 use crate::client::session::pool::Pool;
 use crate::declare::{QueueDeclare, StreamOffset};
 use crate::error::Error;
 use crate::error::reason::Reason;
-
-/// Asks whether a queue is a stream. RabbitMQ logs a channel error if it is none.
-pub(in crate::client) async fn ask_type(
-    client: &ClientContext,
-    pool: &Arc<Pool>,
-    queue: &ShortStr<'static>,
-) -> Result<IsStream, Error> {
-    let probe: Option<Inlet> = probe(client, pool, queue, StreamOffset::Next).await?;
-    Ok(probe.map_or(IsStream::No, |_| IsStream::Yes))
-}
 
 /// Starts a consumer for one message. Returns `None` if the queue is no stream.
 pub(super) async fn probe(

@@ -19,7 +19,7 @@ impl Task {
         if !is_answered && [facts.counts_deliveries, facts.auto_delete].contains(&Fact::Unknown) {
             let topology = &self.client.topology;
             let answer = topology.ask_queue_type(&self.bookmark.pool, self.shared.queue());
-            let queue_type = answer.await.unwrap_or(None);
+            let queue_type = answer.await.unwrap_or_default().queue_type;
             self.shared
                 .change(|state| state.answers.queue_type = queue_type);
         }

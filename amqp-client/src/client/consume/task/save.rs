@@ -212,7 +212,7 @@ async fn cannot_drop(client: &ClientContext, queue: &ShortStr<'static>) -> bool 
         .on_connection(Route::Reading(&reading), ask)
         .await
     {
-        Ok(queue_type) => queue_type == Some(QueueType::Classic),
+        Ok(answers) => answers.queue_type == Some(QueueType::Classic),
         Err(error) => ErrorClass::of(&error) == ErrorClass::Gone,
     }
 }

@@ -1,56 +1,21 @@
-//! Asks the broker for the type of a queue.
-//!
-//! No method tells it. But RabbitMQ refuses the consumer argument `x-stream-offset` on a queue that
-//! is no stream, and names the type in that channel error.
+//! Finds the route of a commit's message, and asks for the types of the queues on it.
 
 use std::sync::Arc;
 
-use amqp_codec::{MethodId, ShortStr};
+use amqp_codec::MethodId;
 use tokio::time::{Instant, timeout};
 
 use super::Writer;
-use crate::api::Consume;
 use crate::client::broker_errors::ErrorClass;
 use crate::client::session::connections::Route;
-use crate::client::session::pool::Pool;
 use crate::client::session::quarantine::Suspect;
 use crate::client::topology::commit_route::{CommitRoute, Lookup, Scope, Unasked};
 use crate::client::topology::questions::Questions;
 use crate::client::topology::record::TypeAnswer;
-use crate::declare::{QueueType, StreamOffset};
-use crate::error::reason::{OtherQueue, Reason};
-use crate::error::{Error, ErrorKind};
+use crate::error::ErrorKind;
 use crate::message::Publication;
 
 impl Writer {
-    /// Returns `None` if the broker does not say.
-    pub(in crate::client) async fn ask_queue_type(
-        &self,
-        pool: &Pool,
-        local: &ShortStr<'static>,
-    ) -> Result<Option<QueueType>, Error> {
-        // On other brokers the consumer would take a message.
-        if !pool.connection.broker().refuses_offset_without_stream {
-            return Ok(None);
-        }
-        let channel = pool.channel().await?;
-        let name = self.name(local)?;
-        let consume = Consume::new(&name).prefetch(1);
-        let ask = channel.consume(consume.stream_offset(StreamOffset::Next));
-        let reading = (MethodId::BASIC_CONSUME, local.clone());
-        let quarantine = &self.connections.quarantine;
-        let Err(error) = quarantine.watch(reading, name, &pool.connection, ask).await else {
-            return Ok(Some(QueueType::Stream));
-        };
-
-        match error.closed().map(|closed| &closed.reason) {
-            Some(Reason::NoStream(OtherQueue::Classic)) => Ok(Some(QueueType::Classic)),
-            Some(Reason::NoStream(OtherQueue::Quorum)) => Ok(Some(QueueType::Quorum)),
-            Some(Reason::NoStream(OtherQueue::Unknown)) => Ok(None),
-            _ => Err(error),
-        }
-    }
-
     /// Returns the route of a message. First asks about each of its queues whose type is unknown,
     /// as far as `questions` allows. An answer lasts for the connection. Is cancel safe.
     pub(in crate::client) async fn commit_route(
@@ -125,7 +90,10 @@ impl Writer {
         let pool = pool.filter(|pool| pool.has_free_channel())?;
 
         let error = match self.ask_queue_type(&pool, queue.name()).await {
-            Ok(named) => return Some(named.map_or(TypeAnswer::Withheld, TypeAnswer::Named)),
+            Ok(answers) => {
+                let named = answers.queue_type;
+                return Some(named.map_or(TypeAnswer::Withheld, TypeAnswer::Named));
+            }
             Err(error) => error,
         };
         let lasts = match (queue, ErrorClass::of(&error)) {

@@ -28,7 +28,7 @@ pub(super) async fn suits(client: &ClientContext, pool: &Pool, queue: &ShortStr<
     let queue_type = match facts.queue_type.filter(|_| facts.is_declared) {
         None if pool.has_free_channel() => {
             let answer = client.topology.ask_queue_type(pool, queue).await;
-            answer.unwrap_or(None)
+            answer.unwrap_or_default().queue_type
         }
         declared => declared,
     };

@@ -10,7 +10,7 @@ use super::retry_queues::{FailureQueues, Schedule};
 use crate::api::Consume;
 use crate::boxed::Boxed;
 use crate::client::consume::client_context::ClientContext;
-use crate::client::consume::stream::IsStream;
+use crate::client::topology::facts::Fact;
 use crate::client::worker::ensure_queue::SILENT_QUEUE_WAIT;
 use crate::error::Error;
 use crate::proto::Behaviour;
@@ -95,7 +95,7 @@ async fn declare_queues(
         return Ok(());
     };
     let client: &ClientContext = &failures.client.consume;
-    let is_stream: bool = IsStream::declared(&consume, &client.topology) == IsStream::Yes;
+    let is_stream: bool = client.topology.states_stream(&consume) == Fact::Yes;
     let in_queues: bool = broker.keeps_dead_letters && failures.schedule.retries > 0 && !is_stream;
     let schedule: Option<&Schedule> = in_queues.then_some(&failures.schedule);
     queues.declare(client, &failures.queue, schedule).await

@@ -21,10 +21,10 @@ use amqp_codec::ShortStr;
 use super::parked_queue::ParkedQueue;
 use super::retry_exchanges;
 use crate::client::consume::client_context::ClientContext;
-use crate::client::consume::stream::IsStream;
 use crate::client::event::NotDeclared;
 use crate::client::topology::description::safe_queues::{dead_lettering_to, keeping_dead_letters};
 use crate::client::topology::description::{Role, Topology};
+use crate::client::topology::facts::Fact;
 use crate::client::topology::writer::BindingUse;
 use crate::client::worker::ensure_queue::{self, Presence};
 use crate::declare::QueueDeclare;
@@ -177,7 +177,7 @@ impl FailureQueues {
         {
             // A stream needs no retry queue.
             if error.kind() != ErrorKind::Other
-                || ensure_queue::is_stream(client, queue).await? != IsStream::Yes
+                || ensure_queue::is_stream(client, queue).await? != Fact::Yes
             {
                 return Err(error);
             }
