@@ -3,17 +3,19 @@
 //! Later gets from the queue share the channel while any of its messages is unsettled, and for a
 //! moment after that.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use amqp_codec::{MethodId, ShortStr};
+use tokio::sync::watch;
 
 use super::client_context::ClientContext;
-use super::delivery::{Delivery, Received};
-use super::shared_state::{Inlet, SharedState, Source};
-use super::state::{Cause, DeliveryLimit, Occasion, RequeueOrCopy, Trigger, WhoAcks};
-use super::stream::Track;
+use super::delivery::{Delivery, Received, ReceivedBy};
+use super::got::{Got, Stage};
+use super::shared_state::Unsaved;
+use super::state::{DeliveryLimit, Occasion};
 use super::task::{end, save};
-use crate::api::{Channel, Consume};
+use crate::api::{Acker, Channel, Consume};
 use crate::client::session::pool::{GetCall, GetChannel, Pool};
 use crate::client::topology::facts::Fact;
 use crate::error::{Error, ErrorKind, UsageError};
@@ -53,29 +55,27 @@ pub(in crate::client) async fn get(
         }
     };
     let (share, channel, broker, got) = client.read_queue(reading, attempt).await?;
-    Ok(got.map(|got| {
-        let shared: Arc<SharedState> = SharedState::new(consume.clone(), WhoAcks::Plain);
-        let inlet = Inlet {
-            consume,
-            broker,
-            channel,
-            consumer: None,
-            committer: None,
-        };
-        let source: Arc<Source> = Source::new(&shared, inlet, Track::default());
-        shared.change(|state| state.unacked.hold(source.key));
-        // The application may take the body before it drops the delivery, so the copy is made now.
-        let limit = DeliveryLimit {
-            facts: client.topology.facts(source.queue()),
-            broker,
-        };
-        if limit.requeue_or_copy(Occasion::Failed, (&*got.delivery).into()) == RequeueOrCopy::Copy {
-            source.save_later(&got.delivery);
-        }
-        hold_until_settled(client.clone(), share, source.clone(), limit);
-        let received = Received::new(client.clone(), source, got.delivery, Fact::No);
-        Delivery::new(received)
-    }))
+    let Some(message) = got.map(|got| got.delivery) else {
+        return Ok(None);
+    };
+
+    // The application may take the body before it drops the delivery, so the copy is made now.
+    let limit = DeliveryLimit {
+        facts: client.topology.facts(queue),
+        broker,
+    };
+    let needs_copy = limit.needs_copy(Occasion::Failed, &message);
+    let unsaved = needs_copy.then(|| Unsaved::new(&message, queue));
+    let got = Arc::new(Got {
+        queue: queue.clone(),
+        broker,
+        channel,
+        needs_copy,
+        stage: watch::Sender::new(Stage::Held),
+    });
+    hold_until_settled(client.clone(), share, got.clone(), unsaved, limit);
+    let received = Received::new(client.clone(), ReceivedBy::Get(got), message, Fact::No);
+    Ok(Some(Delivery::new(received)))
 }
 
 /// Keeps a message that is too large out of the way of later gets.
@@ -95,19 +95,19 @@ fn keep_open(client: &ClientContext, share: Share, channel: Channel) {
 fn hold_until_settled(
     client: Arc<ClientContext>,
     share: Share,
-    source: Arc<Source>,
+    got: Arc<Got>,
+    unsaved: Option<Unsaved>,
     limit: DeliveryLimit,
 ) {
     let open = client.open_consumers.subscribe();
     client.connections.runtime.clone().spawn(async move {
-        source.drained().await;
-        if source
-            .shared
-            .change(|state| state.unacked.close(source.key))
-            > 0
-        {
-            save::save_waiting(&client, &source, &limit).await;
-            source.shared.advance(Trigger::Stop(Cause::Dropped));
+        if got.wait_for(|stage| *stage != Stage::Held).await == Stage::Saving {
+            // The delivery has to count as failed, or a bad message would stay at the head of its
+            // queue for ever.
+            let messages = VecDeque::from_iter(unsaved);
+            let otherwise = Acker::requeue_as_failed;
+            save::or_else(&client, &got.queue, messages, &limit, otherwise).await;
+            got.enter(Stage::Over);
         }
         drop(share);
         drop(open);

@@ -11,7 +11,7 @@ use amqp_codec::ShortStr;
 use tokio::sync::Notify;
 
 pub(in crate::client) use self::registry::Registry;
-pub(super) use self::source::{Inlet, Source, Unsaved};
+pub(super) use self::source::{Inlet, Source, Unsaved, counts_returns};
 use super::state::{Cause, Phase, PrefetchEvent, SubscriptionState, Trigger, Wake, WhoAcks};
 use crate::api::{Consume, Consumer};
 use crate::client::topology::facts::{Fact, QueueFacts};
@@ -258,8 +258,7 @@ impl SharedState {
         use Phase::*;
         // The phase is read last. A consumer never starts again, and before the client cancels one,
         // it changes the phase.
-        let has_ended =
-            |source: &Arc<Source>| !source.consumer.as_ref().is_some_and(Consumer::is_active);
+        let has_ended = |source: &Arc<Source>| !source.consumer.is_active();
         let ended = self.source().filter(has_ended).map(|source| source.key);
         self.read(|state| match state.phase() {
             Starting | Replacing(_) | Changing | HandingOver => false,
@@ -279,8 +278,7 @@ impl SharedState {
     }
 
     fn ask_consumer(&self, ask: fn(&Consumer) -> bool) -> bool {
-        self.source()
-            .is_some_and(|source| source.consumer.as_ref().is_some_and(ask))
+        self.source().is_some_and(|source| ask(&source.consumer))
     }
 
     /// Whether a worker leaves a failed message unacked, because the broker refuses its copy.

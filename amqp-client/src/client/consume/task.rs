@@ -40,7 +40,7 @@ use crate::client::topology::facts::{Answers, QueueFacts};
 use crate::client::topology::key::Key;
 use crate::client::topology::writer::QueueUse;
 use crate::config::NEVER;
-use crate::driver::{ConsumerEnd, Unread};
+use crate::driver::ConsumerEnd;
 use crate::error::{CloseCause, Closed, Error, ErrorKind};
 
 pub(super) struct Task {
@@ -297,18 +297,15 @@ impl Task {
                 _ => Interruption::Channel(closed),
             },
         };
-        if let Some(consumer) = &source.consumer
-            && !source.needs_acks()
-            && !self.shared.is_stream()
-        {
-            self.empty_buffer(source, consumer.unread(), &interruption)
-                .await;
+        if !source.needs_acks() && !self.shared.is_stream() {
+            self.empty_buffer(source, &interruption).await;
         }
         Some(interruption)
     }
 
     /// Lets the application read what a consumer without acks has left.
-    async fn empty_buffer(&self, source: &Source, unread: Unread, interruption: &Interruption) {
+    async fn empty_buffer(&self, source: &Source, interruption: &Interruption) {
+        let unread = source.consumer.unread();
         let has_lost_messages: bool = match interruption {
             // The client discards the deliveries that follow its own channel.close.
             Interruption::Channel(closed) => closed.cause.is_some(),
@@ -329,7 +326,7 @@ impl Task {
 
     /// Checks where a consumer has started, and activates it. Returns `None` if that is the wrong place.
     async fn activate(&mut self, source: &Source) -> Option<()> {
-        let consumer = source.consumer.as_ref()?;
+        let consumer = &source.consumer;
         // The check waits for a delivery, but the prefetch of an empty queue must change before that.
         while self.bookmark.can_find_type() {
             tokio::select! {
@@ -348,9 +345,7 @@ impl Task {
 
     /// Waits until an active consumer has ended, or has a successor.
     async fn watch(&mut self, source: &Source) -> Step {
-        let Some(consumer) = &source.consumer else {
-            return Step::Restart;
-        };
+        let consumer = &source.consumer;
         let client = self.client.clone();
         // The topology can change meanwhile, and a stall that `replace` leaves would be found at once.
         let can_end_stall = || {
@@ -367,7 +362,7 @@ impl Task {
                 () = replace::stalled(consumer, can_end_stall) => Reason::Stall,
                 never = self.bookmark.watch() => match never {},
             };
-            if let Some(step) = Box::pin(self.replace(reason, source, consumer)).await {
+            if let Some(step) = Box::pin(self.replace(reason, source)).await {
                 return step;
             }
         }

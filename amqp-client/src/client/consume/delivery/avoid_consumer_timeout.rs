@@ -26,14 +26,15 @@ impl Delivery {
         prefetch: u16,
     ) -> bool {
         // A stream takes no message back.
-        let Some(received) = self
+        let Some((received, source)) = self
             .received()
+            .zip(self.source())
             .filter(|_| self.offset_in_stream().is_none())
         else {
             return false;
         };
         let is_slow = |timeout: Duration| call >= timeout / 100 * SLOW_CALL_PERCENT;
-        let source = &received.source;
+
         let limit = (held >= SHORTEST_TIMEOUT).then_some(prefetch);
         source.shared.step(|state| {
             state
@@ -60,11 +61,11 @@ impl Delivery {
         prefetch: u16,
         spare: &[&Delivery],
     ) -> bool {
-        let Some(received) = self.received() else {
+        let Some((received, source)) = self.received().zip(self.source()) else {
             return false;
         };
-        let shared = &received.source.shared;
-        let reason = match received.source.is_revoked() {
+        let shared = &source.shared;
+        let reason = match source.is_revoked() {
             true => Reason::TimedOut(self.delivery_count()),
             false => Reason::SlowCalls,
         };
@@ -73,14 +74,14 @@ impl Delivery {
         let Some(current) = shared.source() else {
             return false;
         };
-        let (Some(consumer), Ok(_requeuing)) = (&current.consumer, shared.requeuing.try_lock())
-        else {
+        let consumer = &current.consumer;
+        let Ok(_requeuing) = shared.requeuing.try_lock() else {
             return false;
         };
         // The messages of a low start come on top of the prefetch, so as many others have to wait.
-        let was_raised = received.source.consume.prefetch < prefetch;
+        let was_raised = source.consume.prefetch < prefetch;
         // The first timeout has lowered the prefetch, but the batch that came then has had to wait.
-        let was_lowered = received.source.consume.prefetch > prefetch && !spare.is_empty();
+        let was_lowered = source.consume.prefetch > prefetch && !spare.is_empty();
         let requested = shared.read(|state| state.unacked.prefetch.requested);
         let has_excess =
             requested > prefetch || was_lowered || (was_raised && consumer.unread().count > 0);

@@ -32,9 +32,9 @@ impl Delivery {
     /// Notes that the handler has returned, so the worker may take other messages while it keeps
     /// this one for a retry.
     pub(in crate::client) fn note_survived(&self) {
-        if let Some(received) = self.received().filter(|_| self.redelivered()) {
-            let tag = received.message.tag();
-            (received.source.shared).change(|state| state.unacked.guard.released(tag));
+        if let Some(source) = self.source().filter(|_| self.redelivered()) {
+            let tag = self.tag();
+            (source.shared).change(|state| state.unacked.guard.released(tag));
         }
     }
 
@@ -42,7 +42,9 @@ impl Delivery {
     pub(in crate::client) fn has_dead_letter_queue(&self) -> bool {
         self.received().is_some_and(|received| {
             let topology = &received.client.topology;
-            received.source.broker.dead_letters
+            received
+                .source()
+                .is_some_and(|source| source.broker.dead_letters)
                 && topology.keeps_dead_letter(received.queue(), Some(received.key_at_broker()))
         })
     }
@@ -68,11 +70,11 @@ impl Delivery {
 
     /// Returns what tells [`is_revoked`](Self::is_revoked) for all deliveries of this consumer.
     pub(in crate::client) fn revocation(&self) -> Option<Revocation> {
-        Some(self.source()?.consumer.as_ref()?.revocation())
+        Some(self.source()?.consumer.revocation())
     }
 
     pub(in crate::client) fn has_revocation(&self, revocation: &Revocation) -> bool {
-        let consumer = self.source().and_then(|source| source.consumer.as_ref());
+        let consumer = self.source().map(|source| &source.consumer);
         consumer.is_some_and(|consumer| consumer.has_revocation(revocation))
     }
 

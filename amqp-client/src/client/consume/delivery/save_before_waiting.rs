@@ -7,7 +7,7 @@ use super::Delivery;
 use super::progress::Verdict;
 use super::received::Received;
 use crate::client::consume::shared_state::Unsaved;
-use crate::client::consume::state::{Occasion, RequeueOrCopy};
+use crate::client::consume::state::Occasion;
 use crate::client::consume::task::save::{self, Saving};
 
 /// The save of a message that still has no copy.
@@ -31,8 +31,7 @@ impl Delivery {
     /// delivery then counts as requeued.
     pub(in crate::client) async fn save_before_waiting(&self) -> Option<FailedSave<'_>> {
         let received = self.received().filter(|_| self.is_outstanding())?;
-        let how = (received.limit()).requeue_or_copy(Occasion::Outage, (&**self).into());
-        if how != RequeueOrCopy::Copy {
+        if !received.limit().needs_copy(Occasion::Outage, self) {
             return None;
         }
 
@@ -83,9 +82,9 @@ impl<'a> FailedSave<'a> {
     /// Whether the broker has taken the message back as failed, against a limit that the client does
     /// not know. A loss at a known limit is reported like that of any other message.
     pub(in crate::client) fn may_have_cost_message(&self) -> bool {
-        let source = &self.received.source;
-        source.is_revoked()
-            && source.counts_returns()
+        self.received
+            .source()
+            .is_some_and(|source| source.is_revoked() && source.counts_returns())
             && self.delivery.verdict().is_none()
             && self.received.limit().facts.delivery_limit.is_none()
             && !self.delivery.has_dead_letter_queue()

@@ -7,6 +7,7 @@ use amqp_codec::ShortStr;
 
 use super::SharedState;
 use crate::api::Consume;
+use crate::client::consume::got::Got;
 use crate::client::consume::state::WhoAcks;
 use crate::mutex::Mutex;
 
@@ -19,6 +20,8 @@ pub(in crate::client) struct Registry {
     all: Mutex<Vec<Weak<SharedState>>>,
     /// Those of `all` that are dropped. Mostly there is none, and a start need not search `all`.
     dropped: Mutex<Vec<Weak<SharedState>>>,
+    /// The gets whose dropped deliveries are being saved.
+    saving: Mutex<Vec<Weak<Got>>>,
     /// For each queue, the addresses of the feeds whose subscriptions are not dropped.
     subscribed: Mutex<BTreeMap<ShortStr<'static>, BTreeSet<usize>>>,
     /// The queues that have a subscription, and have had a consumer. Only after a consumer does the
@@ -47,22 +50,25 @@ impl Registry {
 
     /// The dropped subscriptions to a queue. Another thread may not have stopped them yet.
     pub(in crate::client) fn dropped(&self, queue: &ShortStr<'_>) -> Vec<Arc<SharedState>> {
-        let mut states: Vec<Arc<SharedState>> = {
-            let mut dropped = self.dropped.lock();
-            dropped.retain(|shared| shared.strong_count() > 0);
-            dropped.iter().filter_map(Weak::upgrade).collect()
-        };
+        let mut states = alive(&self.dropped);
         states.retain(|shared| shared.queue() == queue);
         states
+    }
+
+    /// The gets from a queue whose dropped deliveries are being saved.
+    pub(in crate::client::consume) fn saving(&self, queue: &ShortStr<'_>) -> Vec<Arc<Got>> {
+        let mut gets = alive(&self.saving);
+        gets.retain(|got| got.queue == *queue);
+        gets
     }
 
     pub(in crate::client) fn note_consumer(&self, queue: &ShortStr<'static>) {
         self.used.lock().insert(queue.clone());
     }
 
-    /// Lets the next reader of the queue wait until this feed has given its messages back.
-    pub(in crate::client) fn note_ending(&self, shared: &Arc<SharedState>) {
-        self.dropped.lock().push(Arc::downgrade(shared));
+    /// Lets the next reader of the queue wait for the copy.
+    pub(in crate::client::consume) fn note_saving(&self, got: &Arc<Got>) {
+        self.saving.lock().push(Arc::downgrade(got));
     }
 
     /// Returns whether that was the last subscription to a queue that has had a consumer.
@@ -70,7 +76,7 @@ impl Registry {
         let (queue, mut subscribed) = (shared.queue(), self.subscribed.lock());
         let addresses = subscribed.entry(queue.clone()).or_default();
         if addresses.remove(&Arc::as_ptr(shared).addr()) {
-            self.note_ending(shared);
+            self.dropped.lock().push(Arc::downgrade(shared));
         }
         addresses.is_empty() && subscribed.remove(queue).is_some() && self.used.lock().remove(queue)
     }
@@ -88,4 +94,11 @@ impl Registry {
         let index: Option<usize> = queues.iter().position(|other| other == queue);
         index.and_then(|index| queues.remove(index)).is_some()
     }
+}
+
+/// Returns the entries of a list that still exist, and forgets the others.
+fn alive<T>(list: &Mutex<Vec<Weak<T>>>) -> Vec<Arc<T>> {
+    let mut list = list.lock();
+    list.retain(|entry| entry.strong_count() > 0);
+    list.iter().filter_map(Weak::upgrade).collect()
 }

@@ -1,4 +1,4 @@
-//! Where deliveries come from: a channel with one consumer, or with the message of one basic.get.
+//! Where the deliveries of a subscription come from: a channel with one consumer.
 
 use std::collections::VecDeque;
 use std::ops::Deref;
@@ -25,8 +25,7 @@ pub(in crate::client::consume) struct Inlet {
     pub(in crate::client::consume) consume: Consume,
     pub(in crate::client::consume) broker: Behaviour,
     pub(in crate::client::consume) channel: Channel,
-    /// `None` for basic.get.
-    pub(in crate::client::consume) consumer: Option<Consumer>,
+    pub(in crate::client::consume) consumer: Consumer,
     /// Set if the channel is in transaction mode.
     pub(in crate::client::consume) committer: Option<Arc<Committer>>,
 }
@@ -98,7 +97,7 @@ impl Source {
     }
 
     pub(in crate::client::consume) fn situation(&self, stated: QueueFacts) -> Situation<'_> {
-        let unread = self.consumer.as_ref().map(Consumer::unread);
+        let unread = self.consumer.unread();
         Situation {
             consume: &self.consume,
             limit: self.limit(stated),
@@ -107,7 +106,7 @@ impl Source {
             highest_read: self
                 .shared
                 .read(|state| state.unacked.guard.highest_count()),
-            highest_waiting: unread.and_then(|unread| unread.highest_count).unwrap_or(0),
+            highest_waiting: unread.highest_count.unwrap_or(0),
         }
     }
 
@@ -119,10 +118,6 @@ impl Source {
 
     pub(in crate::client::consume) fn take_unsaved(&self) -> VecDeque<Unsaved> {
         std::mem::take(&mut self.unsaved.lock())
-    }
-
-    pub(in crate::client::consume) fn has_unsaved(&self) -> bool {
-        !self.unsaved.lock().is_empty()
     }
 
     /// For a consumer whose messages the broker has taken back. At a timeout, RabbitMQ 4.3 cancels the
@@ -137,9 +132,8 @@ impl Source {
             .is_none_or(is_timeout)
     }
 
-    /// Whether a quorum queue counts it as a failure that a message has gone back by now.
     pub(in crate::client::consume) fn counts_returns(&self) -> bool {
-        self.broker.counts_requeues || self.channel.close_reason().is_some()
+        counts_returns(self.broker, &self.channel)
     }
 
     /// Tells the guard that the application has requeued a message in a way that counts.
@@ -152,10 +146,8 @@ impl Source {
 
     /// Cancels the consumer now if the application will take no more deliveries from it.
     pub(in crate::client::consume) fn stop_unless_current(&self) {
-        if self.shared.read(SubscriptionState::current) != Some(self.key)
-            && let Some(consumer) = &self.consumer
-        {
-            consumer.stop();
+        if self.shared.read(SubscriptionState::current) != Some(self.key) {
+            self.consumer.stop();
         }
     }
 
@@ -181,7 +173,7 @@ impl Source {
     }
 
     pub(in crate::client::consume) fn is_revoked(&self) -> bool {
-        self.consumer.as_ref().is_some_and(Consumer::is_revoked)
+        self.consumer.is_revoked()
     }
 
     /// Changes the prefetch limit of the running consumer, and waits for the broker's answer. One
@@ -200,6 +192,11 @@ impl Source {
         let _ = self.channel.change_prefetch(limit.deliveries).await;
         *answered = limit.last_change;
     }
+}
+
+/// Whether a quorum queue counts it as a failure that a message of `channel` has gone back by now.
+pub(in crate::client::consume) fn counts_returns(broker: Behaviour, channel: &Channel) -> bool {
+    broker.counts_requeues || channel.close_reason().is_some()
 }
 
 impl Deref for Source {

@@ -73,6 +73,14 @@ impl From<&proto::Delivery> for Returning {
 }
 
 impl DeliveryLimit {
+    pub(in crate::client) fn needs_copy(
+        &self,
+        occasion: Occasion,
+        message: &proto::Delivery,
+    ) -> bool {
+        self.requeue_or_copy(occasion, message.into()) == RequeueOrCopy::Copy
+    }
+
     pub(in crate::client) fn requeue_or_copy(
         &self,
         occasion: Occasion,

@@ -16,15 +16,14 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::save;
-use crate::api::Consumer;
 use crate::client::consume::client_context::ClientContext;
+use crate::client::consume::got::Stage;
 use crate::client::consume::shared_state::{SharedState, Source};
 use crate::client::consume::state::Phase::{Ended, Released};
 use crate::client::consume::state::{
     Cause, Occasion, RequeueOrCopy, Returning, SubscriptionState, Trigger, Unacked, WhoAcks,
 };
 use crate::client::topology::facts::{Fact, QueueFacts};
-use crate::driver::Unread;
 
 /// How long an ending consumer waits for the application, and keeps unread messages from others.
 /// Nothing tells when the application will settle what it holds, and it can still do so afterwards.
@@ -43,7 +42,8 @@ pub(in crate::client::consume) async fn end(
 ) {
     let was_dropped = shared.phase().cause() == Some(Cause::Dropped);
     let known = shared.facts(facts);
-    let patience = async |consumer: &Consumer| {
+    let consumer = &source.consumer;
+    let patience = async {
         // A late cancel could delete a queue that the application has declared again.
         if was_dropped && known.auto_delete == Fact::Yes {
             return;
@@ -69,12 +69,10 @@ pub(in crate::client::consume) async fn end(
             let _ = timeout(TIME_TO_SETTLE, consumer.ended()).await;
         }
     };
-    if let Some(consumer) = &source.consumer {
-        tokio::select! {
-            biased;
-            () = source.drained() => {}
-            _ = timeout(client.options.close_deadline(), patience(consumer)) => {}
-        }
+    tokio::select! {
+        biased;
+        () = source.drained() => {}
+        _ = timeout(client.options.close_deadline(), patience) => {}
     }
     release(client, source, facts).await;
     tell_guard(source, facts);
@@ -87,8 +85,11 @@ pub(in crate::client::consume) async fn end(
 
 /// Tells the guard how near to their limit the unread messages of a consumer were when it ended.
 pub(in crate::client::consume) fn tell_guard(source: &Source, facts: QueueFacts) {
-    let consumer = source.consumer.as_ref().filter(|_| source.needs_acks());
-    let highest_count = consumer.and_then(|consumer| consumer.unread().highest_count);
+    let highest_count = source
+        .consumer
+        .unread()
+        .highest_count
+        .filter(|_| source.needs_acks());
     let limit = source.limit(facts);
     let shared = &source.shared;
     shared.change(|state| state.unacked.guard.consumer_ended(highest_count, &limit));
@@ -99,12 +100,13 @@ pub(in crate::client::consume) fn tell_guard(source: &Source, facts: QueueFacts)
 /// for that. Nobody may read meanwhile.
 pub(in crate::client::consume) async fn cancel_when_full(
     source: &Source,
-    consumer: &Consumer,
     successor: Option<&Source>,
 ) {
     loop {
         let before = source.ask(Unacked::held_of);
-        let cancel = consumer.cancel_when_unsettled(unsettled_when_full(source, successor));
+        let cancel = source
+            .consumer
+            .cancel_when_unsettled(unsettled_when_full(source, successor));
         // Each settlement fetches another delivery, which gets the whole time too.
         if timeout(REFILL_TIME, cancel).await.is_ok() || source.ask(Unacked::held_of) == before {
             return;
@@ -146,15 +148,11 @@ pub(in crate::client::consume) async fn retire(
     facts: QueueFacts,
 ) {
     // A commit must not publish while the topology is not restored.
-    if let Some(consumer) = source
-        .consumer
-        .as_ref()
-        .filter(|_| source.committer.is_none())
-    {
+    if source.committer.is_none() {
         // Where a requeue counts, the unread deliveries are better handled.
         if source.broker.counts_requeues && !source.situation(facts).may_lose_crossing_delivery() {
             source.shared.advance(Trigger::ConsumerEnded);
-            consumer.cancel_once();
+            source.consumer.cancel_once();
         } else {
             source.shared.advance(Trigger::Interrupted);
         }
@@ -202,8 +200,8 @@ async fn keep_too_large(source: &Source) {
     }
 }
 
-/// Waits until the dropped subscriptions to a queue have given their messages back, so that the next reader gets them
-/// in order, and finds no exclusive consumer.
+/// Waits until the dropped subscriptions and gets of a queue have given their messages back, so that
+/// the next reader gets them in order, and finds no exclusive consumer.
 pub(in crate::client::consume) async fn wait_for_dropped(
     client: &ClientContext,
     queue: &ShortStr<'_>,
@@ -214,6 +212,9 @@ pub(in crate::client::consume) async fn wait_for_dropped(
                 .wait_for(|state| matches!(state.phase(), Released(_) | Ended(_)))
                 .await;
         }
+        for got in client.subscriptions.saving(queue) {
+            got.wait_for(|stage| *stage == Stage::Over).await;
+        }
     };
     // The broker's cancel-ok gets as long as the application. After that, the messages come later.
     let _ = timeout(2 * TIME_TO_SETTLE, released).await;
@@ -221,18 +222,16 @@ pub(in crate::client::consume) async fn wait_for_dropped(
 
 /// Steps 3 and 4. After a timeout the next step follows, because the broker requeues whatever stays unsettled.
 async fn release(client: &ClientContext, source: &Source, facts: QueueFacts) {
-    let Some(consumer) = &source.consumer else {
-        return;
-    };
+    let consumer = &source.consumer;
     let is_drained = source.shared.read(|state| state.is_drained(source.key));
-    if is_drained && hands_over_by_closing(source, consumer, facts).await {
+    if is_drained && hands_over_by_closing(source, facts).await {
         let _ = source
             .channel
             .close_with(ReplyCode::REPLY_SUCCESS, "")
             .await;
     } else {
         if source.needs_acks() && source.situation(facts).may_lose_crossing_delivery() {
-            cancel_when_full(source, consumer, None).await;
+            cancel_when_full(source, None).await;
         }
         consumer.stop();
         let ended = timeout(client.options.call_deadline(), consumer.ended()).await;
@@ -240,10 +239,10 @@ async fn release(client: &ClientContext, source: &Source, facts: QueueFacts) {
             // The broker goes on delivering until it reads the cancel.
             client.report_loss(source.queue(), None);
         }
-        save::unread(client, source, consumer, &source.limit(facts)).await;
+        save::unread(client, source, &source.limit(facts)).await;
         commit_requeues(client, source).await;
     }
-    report_unread(client, source, consumer, facts);
+    report_unread(client, source, facts);
 }
 
 /// In transaction mode a requeue needs a commit. The close of the channel would do too, but it waits for the held
@@ -261,7 +260,8 @@ pub(in crate::client::consume) async fn commit_requeues(client: &ClientContext, 
 /// consumer gets later messages before the unread ones are back. A close does both in one step.
 ///
 /// A full prefetch limit proves that all acks are in effect.
-async fn hands_over_by_closing(source: &Source, consumer: &Consumer, facts: QueueFacts) -> bool {
+async fn hands_over_by_closing(source: &Source, facts: QueueFacts) -> bool {
+    let consumer = &source.consumer;
     let Some(room) = source.ask(Unacked::room).filter(|_| source.needs_acks()) else {
         return false;
     };
@@ -278,8 +278,8 @@ async fn hands_over_by_closing(source: &Source, consumer: &Consumer, facts: Queu
         && closes(consumer.unread().highest_count.unwrap_or(0))
 }
 
-fn report_unread(client: &ClientContext, source: &Source, consumer: &Consumer, facts: QueueFacts) {
-    let unread: Unread = consumer.unread();
+fn report_unread(client: &ClientContext, source: &Source, facts: QueueFacts) {
+    let unread = source.consumer.unread();
     match unread.highest_count {
         _ if source.shared.is_stream() => {}
         Some(count) if source.needs_acks() => {

@@ -93,7 +93,7 @@ async fn consume_on(
         consume: consume.clone(),
         broker: pool.connection.broker(),
         channel,
-        consumer: Some(consumer?),
+        consumer: consumer?,
         committer: committer.inspect(|committer| committer.add_consumer()),
     })
 }

@@ -35,7 +35,7 @@ pub(super) async fn probe(
 
 /// Waits for the message of a probe. An empty stream says nothing.
 pub(super) async fn message_of(client: &ClientContext, probe: &Inlet) -> Option<Mark> {
-    let consumer = probe.consumer.as_ref()?;
+    let consumer = &probe.consumer;
     let _ = timeout(client.options.call_deadline(), consumer.wait_for_unread(1)).await;
     consumer.peek(Mark::of)?
 }

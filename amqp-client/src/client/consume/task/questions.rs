@@ -73,10 +73,8 @@ impl Task {
             .queue_declare(QueueDeclare::new(name).passive())
             .await?;
         // The probe must get none of the messages that the isolation requeues.
-        if let Some(consumer) = &probe.consumer {
-            consumer.cancel_once();
-            let _ = timeout(self.client.options.call_deadline(), consumer.ended()).await;
-        }
+        probe.consumer.cancel_once();
+        let _ = timeout(self.client.options.call_deadline(), probe.consumer.ended()).await;
         Ok(self.probe.take_if(|_| found.consumer_count == 1).is_some())
     }
 }

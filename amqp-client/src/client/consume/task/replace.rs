@@ -87,12 +87,7 @@ pub(super) async fn lost(retired: &mut JoinSet<Arc<Closed>>) -> Arc<Closed> {
 
 impl Task {
     /// Replaces the consumer. Returns `None` if it goes on for now.
-    pub(super) async fn replace(
-        &mut self,
-        reason: Reason,
-        old: &Source,
-        consumer: &Consumer,
-    ) -> Option<Step> {
+    pub(super) async fn replace(&mut self, reason: Reason, old: &Source) -> Option<Step> {
         if reason == Reason::Suspect {
             if self.clears_suspect(old).await {
                 self.shared.change(SubscriptionState::clear_suspect);
@@ -116,7 +111,7 @@ impl Task {
         }
 
         if reason == Reason::Stall {
-            self.limit_after_stall(consumer);
+            self.limit_after_stall(&old.consumer);
         }
         let mut placeholder = None;
         match plan.bridge {
@@ -128,12 +123,12 @@ impl Task {
                 self.start_successor(old).await.then_some(())?;
             }
         }
-        if let Err(step) = self.cancel(plan, reason, old, consumer).await {
+        if let Err(step) = self.cancel(plan, reason, old).await {
             return Some(step);
         }
-        self.give_back(plan.unread, old, consumer).await;
+        self.give_back(plan.unread, old).await;
         if plan.unread == Unread::RequeueBehindSuspect
-            && let Err(end) = self.until_suspect_is_over(old, consumer).await
+            && let Err(end) = self.until_suspect_is_over(old).await
         {
             return Some(Step::Ended(end));
         }
@@ -146,7 +141,7 @@ impl Task {
             self.shared.advance(Trigger::ConsumerEnded);
         }
         drop(placeholder);
-        Some(self.finish_change(old, consumer).await)
+        Some(self.finish_change(old).await)
     }
 
     /// Cancels the consumer, and waits for the reply. Fails if no successor can follow.
@@ -155,45 +150,44 @@ impl Task {
         plan: ReplacementPlan,
         reason: Reason,
         old: &Source,
-        consumer: &Consumer,
     ) -> Result<(), Step> {
         if plan.cancel == Cancel::WhenFull {
             self.shared.advance(Trigger::ChangeDue(reason));
-            end::cancel_when_full(old, consumer, self.successor.as_deref()).await;
+            end::cancel_when_full(old, self.successor.as_deref()).await;
         }
         if matches!(plan.unread, Unread::Read | Unread::RequeueOverflow) {
             self.shared.advance(Trigger::ChangeBegun);
         }
-        consumer.cancel_once();
+        old.consumer.cancel_once();
         if plan.unread == Unread::RequeueOverflow {
-            consumer.requeue_overflow();
+            old.consumer.requeue_overflow();
         }
 
         loop {
-            match timeout(self.client.options.call_deadline(), consumer.ended()).await {
+            match timeout(self.client.options.call_deadline(), old.consumer.ended()).await {
                 Ok(ConsumerEnd::Cancelled) => return Ok(()),
                 // The successor may be able to go on.
                 Ok(ConsumerEnd::ChannelClosed(_)) if self.successor.is_some() => return Ok(()),
                 Ok(end) => return Err(Step::Ended(end)),
                 // The reply may wait behind the unread deliveries, which a restart would requeue.
-                Err(_) if reason == Reason::Stall && consumer.unread().count > 0 => {}
+                Err(_) if reason == Reason::Stall && old.consumer.unread().count > 0 => {}
                 Err(_) => return Err(Step::Restart),
             }
         }
     }
 
     /// Gives unread messages of the cancelled consumer back, and lets the application read the rest.
-    async fn give_back(&mut self, unread: Unread, old: &Source, consumer: &Consumer) {
+    async fn give_back(&mut self, unread: Unread, old: &Source) {
         let limit = old.limit(self.stated());
         match unread {
             Unread::Read => return,
             Unread::RequeueOverflow => {}
             Unread::Requeue => {
                 drop(self.shared.requeuing.lock().await);
-                save::unread(&self.client, old, consumer, &limit).await;
+                save::unread(&self.client, old, &limit).await;
             }
             Unread::RequeueBehindSuspect => {
-                save::behind_suspect(&self.client, old, consumer, &limit).await;
+                save::behind_suspect(&self.client, old, &limit).await;
             }
         }
         // Neither the successor nor a crash may overtake the requeues.
@@ -209,13 +203,9 @@ impl Task {
 
     /// Waits until the application has settled the suspect, or asks for more. The queue could expire
     /// if it were left without a consumer after that.
-    async fn until_suspect_is_over(
-        &self,
-        old: &Source,
-        consumer: &Consumer,
-    ) -> Result<(), ConsumerEnd> {
+    async fn until_suspect_is_over(&self, old: &Source) -> Result<(), ConsumerEnd> {
         // A delivery counts as held before it leaves the buffer.
-        let is_settled = || consumer.unread().count == 0 && old.ask(Unacked::held_of) == 0;
+        let is_settled = || old.consumer.unread().count == 0 && old.ask(Unacked::held_of) == 0;
         tokio::select! {
             biased;
             read = self.until_read(old) => read,
@@ -259,9 +249,7 @@ impl Task {
         if !self.client.can_replace(&self.shared) {
             return;
         }
-        if let Some(consumer) = &ended.consumer {
-            self.limit_after_stall(consumer);
-        }
+        self.limit_after_stall(&ended.consumer);
         end::tell_guard(ended, self.facts);
     }
 
@@ -273,8 +261,8 @@ impl Task {
     }
 
     /// Lets the application read what a cancelled consumer has left.
-    async fn finish_change(&mut self, old: &Source, consumer: &Consumer) -> Step {
-        if (consumer.unread().count > 0 || old.channel.close_reason().is_some())
+    async fn finish_change(&mut self, old: &Source) -> Step {
+        if (old.consumer.unread().count > 0 || old.channel.close_reason().is_some())
             && let Err(end) = self.until_read(old).await
         {
             return Step::Ended(end);
@@ -305,8 +293,8 @@ impl Task {
     async fn until_read(&self, old: &Source) -> Result<(), ConsumerEnd> {
         let successor = self.successor.as_ref();
         let successor_ended = async {
-            match successor.and_then(|source| source.consumer.as_ref()) {
-                Some(consumer) => consumer.ended().await,
+            match successor {
+                Some(source) => source.consumer.ended().await,
                 None => pending().await,
             }
         };

@@ -14,10 +14,10 @@ use amqp_codec::{MethodId, ShortStr};
 use tokio::time::timeout;
 
 use super::temporary_exchange::TemporaryExchange;
-use crate::api::{ConfirmChannel, Consumer};
+use crate::api::{Acker, Channel, ConfirmChannel};
 use crate::client::broker_errors::{ErrorClass, is_due_to_message};
 use crate::client::consume::client_context::ClientContext;
-use crate::client::consume::shared_state::{Source, Unsaved};
+use crate::client::consume::shared_state::{Source, Unsaved, counts_returns};
 use crate::client::consume::state::{DeliveryLimit, Occasion, RequeueOrCopy};
 use crate::client::session::connections::Route;
 use crate::client::session::pool::Pool;
@@ -31,13 +31,11 @@ use crate::proto;
 pub(in crate::client::consume) async fn unread(
     client: &ClientContext,
     source: &Source,
-    consumer: &Consumer,
     limit: &DeliveryLimit,
 ) {
+    let consumer = &source.consumer;
     if source.needs_acks() && !source.is_revoked() {
-        let needs_copy = |message: &proto::Delivery| {
-            limit.requeue_or_copy(Occasion::Unhandled, message.into()) == RequeueOrCopy::Copy
-        };
+        let needs_copy = |message: &proto::Delivery| limit.needs_copy(Occasion::Unhandled, message);
         for message in consumer.take_unread(needs_copy) {
             source.save_later(&message);
         }
@@ -52,9 +50,9 @@ pub(in crate::client::consume) async fn unread(
 pub(in crate::client::consume) async fn behind_suspect(
     client: &ClientContext,
     source: &Source,
-    consumer: &Consumer,
     limit: &DeliveryLimit,
 ) {
+    let consumer = &source.consumer;
     let how =
         |message: &proto::Delivery| limit.requeue_or_copy(Occasion::Isolation, message.into());
     let mut is_first = true;
@@ -92,26 +90,33 @@ pub(in crate::client::consume) async fn save_waiting(
     source: &Source,
     limit: &DeliveryLimit,
 ) -> bool {
-    let mut messages = source.take_unsaved();
+    let messages = source.take_unsaved();
     if messages.is_empty() {
         return false;
     }
-    // The box keeps the future of each consumer small.
-    let saving = Box::pin(save(client, source.queue(), &mut messages, limit)).await;
+    or_else(client, source.queue(), messages, limit, Acker::requeue).await;
+    true
+}
 
-    // This is harmless if the queue has a higher limit than the client knows. A message from a get
-    // has to count as failed, or a bad one would stay at the head of its queue for ever.
+/// Saves messages. Those without a copy go back by `otherwise`, and are reported.
+pub(in crate::client::consume) async fn or_else(
+    client: &ClientContext,
+    queue: &ShortStr<'static>,
+    mut messages: VecDeque<Unsaved>,
+    limit: &DeliveryLimit,
+    otherwise: fn(&Acker) -> Result<(), UsageError>,
+) {
+    // The box keeps the future of each consumer small.
+    let saving = Box::pin(save(client, queue, &mut messages, limit)).await;
+
+    // This is harmless if the queue has a higher limit than the client knows.
     for message in &messages {
-        let _ = match source.consumer {
-            Some(_) => message.original.requeue(),
-            None => message.original.requeue_as_failed(),
-        };
+        let _ = otherwise(&message.original);
     }
     if !matches!(saving, Saving::Needless) && !messages.is_empty() {
         let count = limit.facts.delivery_limit.map(|_| messages.len() as u64);
-        client.report_loss(source.queue(), count);
+        client.report_loss(queue, count);
     }
-    true
 }
 
 /// Takes each message that it has saved out of `messages`, and logs the attempt.
@@ -305,24 +310,23 @@ pub(in crate::client::consume) fn report(
              use a lower prefetch"
         );
     }
-    report_if_dropped(client, source, count, None, limit);
+    report_if_dropped(client, &source.channel, source.queue(), count, None, limit);
 }
 
 /// Reports a loss if a message with this count has gone back, that was one failure too many, and
 /// the topology shows no queue that gets the dead letter.
 pub(in crate::client::consume) fn report_if_dropped(
     client: &ClientContext,
-    source: &Source,
+    channel: &Channel,
+    queue: &ShortStr<'static>,
     count: u64,
     routing_key: Option<ShortStr<'static>>,
     limit: &DeliveryLimit,
 ) {
-    if source.counts_returns()
+    if counts_returns(limit.broker, channel)
         && limit.is_last_delivery(count)
-        && !client
-            .topology
-            .keeps_dead_letter(source.queue(), routing_key)
+        && !client.topology.keeps_dead_letter(queue, routing_key)
     {
-        client.report_loss(source.queue(), None);
+        client.report_loss(queue, None);
     }
 }

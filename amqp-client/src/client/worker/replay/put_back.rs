@@ -15,7 +15,7 @@ use super::ROUND_BYTES;
 use crate::api::{self, Acker};
 use crate::client::consume::client_context::ClientContext;
 use crate::client::consume::saved_copy::SavedCopy;
-use crate::client::consume::state::{DeliveryLimit, Occasion, RequeueOrCopy};
+use crate::client::consume::state::{DeliveryLimit, Occasion};
 use crate::client::consume::task::temporary_exchange::TemporaryExchange;
 use crate::client::publish::failure::{FailureReason, PublishFailure};
 use crate::client::publish::publisher::Publisher;
@@ -109,10 +109,7 @@ impl<'a> PutBack<'a> {
     /// Fails if the broker neither confirms nor refuses a copy. Its message is then held.
     pub(super) async fn add(&mut self, messages: Vec<api::Delivery>) -> Result<(), PublishFailure> {
         for message in messages {
-            let needs_copy = self
-                .limit
-                .requeue_or_copy(Occasion::Listing, (&*message).into())
-                == RequeueOrCopy::Copy;
+            let needs_copy = self.limit.needs_copy(Occasion::Listing, &message);
             // A copy of a copy counts, or the replay might never end.
             self.added += u64::from(needs_copy || !is_copy_of(self.replay, &message));
             match needs_copy {
@@ -238,11 +235,7 @@ impl<'a> PutBack<'a> {
     }
 
     fn hold_without_copy(&mut self, message: api::Delivery) {
-        if self
-            .limit
-            .requeue_or_copy(Occasion::Unhandled, (&*message).into())
-            == RequeueOrCopy::Copy
-        {
+        if self.limit.needs_copy(Occasion::Unhandled, &message) {
             self.client.report_loss(&self.queue, None);
         }
         self.hold(message);
