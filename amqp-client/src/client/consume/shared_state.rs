@@ -1,5 +1,5 @@
-//! The state that a subscription shares with its task and its deliveries. The [`SharedState`] keeps the
-//! [`lifecycle`] under one lock, and wakes those who wait for a change.
+//! Keeps the [state](super::state) of a subscription under one lock, which its task, its reader and
+//! its deliveries share. Passes each event to that state, and wakes whom the state names.
 
 mod registry;
 mod source;
@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 
 pub(in crate::client) use self::registry::Registry;
 pub(super) use self::source::{Inlet, Source, Unsaved, counts_returns};
-use super::state::{Cause, Phase, PrefetchEvent, SubscriptionState, Trigger, Wake, WhoAcks};
+use super::state::{Cause, Event, SubscriptionState, Trigger, Wake, WhoAcks};
 use crate::api::{Consume, Consumer};
 use crate::client::topology::facts::{Fact, QueueFacts};
 use crate::error::{Closed, Error};
@@ -30,7 +30,7 @@ pub enum Interruption {
     Cancelled,
 }
 
-/// What a subscription shares with its owner, its deliveries and the client.
+/// What a subscription shares with its task, its deliveries and the client.
 pub(in crate::client) struct SharedState {
     pub(super) consume: Consume,
     pub(super) acks: WhoAcks,
@@ -42,7 +42,7 @@ pub(in crate::client) struct SharedState {
 
 struct Locked {
     state: SubscriptionState,
-    /// The consumer that was accepted last. It refers to the feed, so the owner must take it out in
+    /// The consumer that was accepted last. It refers to this state, so the task must take it out in
     /// the end. Its drop takes the lock.
     source: Option<Arc<Source>>,
     /// What the reader has yet to be told.
@@ -87,31 +87,26 @@ impl SharedState {
         read(&self.locked.lock().state)
     }
 
-    #[cfg_attr(amqp_pauses, track_caller)]
-    pub(super) fn phase(&self) -> Phase {
-        self.read(SubscriptionState::phase)
-    }
-
     /// The prefetch limit for the next consumer, or 0 for none.
     pub(super) fn prefetch(&self) -> u16 {
-        self.read(|state| state.unacked.limit())
+        self.read(SubscriptionState::prefetch)
     }
 
     /// Adds the broker's answers to what the topology states about the queue.
     pub(super) fn facts(&self, stated: QueueFacts) -> QueueFacts {
-        stated.with(self.read(|state| state.answers))
+        stated.with(self.read(SubscriptionState::answers))
     }
 
     /// Whether the queue is known to be a stream.
     pub(super) fn is_stream(&self) -> bool {
-        self.read(|state| state.answers.is_stream == Fact::Yes)
+        self.read(SubscriptionState::is_stream) == Fact::Yes
     }
 
     pub(super) async fn wait_for(&self, holds: impl Fn(&SubscriptionState) -> bool) {
         self.wait_until(|| self.read(&holds)).await;
     }
 
-    /// Checks a condition after each change of the life, outside of the lock.
+    /// Checks a condition after each change of the state, outside of the lock.
     pub(super) async fn wait_until(&self, holds: impl Fn() -> bool) {
         loop {
             let changed = self.changed.notified();
@@ -149,36 +144,33 @@ impl SharedState {
         }
         match (interruption.take(), source) {
             (Some(interruption), _) => Next::Interrupted(interruption),
-            (None, Some(source)) if state.hold() => {
-                Next::Take(source.clone(), state.answers.is_stream)
-            }
+            (None, Some(source)) if state.hold() => Next::Take(source.clone(), state.is_stream()),
             (None, _) => Next::Wait,
         }
     }
 
-    /// Changes the life in a way that says who has to know.
-    #[inline]
-    pub(super) fn step(&self, step: impl FnOnce(&mut SubscriptionState) -> Wake) {
-        let wake: Wake = step(&mut self.locked.lock().state);
-        if wake != Wake::Nobody {
-            self.wake(wake);
-        }
+    #[cfg_attr(amqp_pauses, track_caller)]
+    pub(super) fn handle<'a>(&self, event: impl Into<Event<'a>>) {
+        let wake = self.locked.lock().state.handle(event.into());
+        self.wake(wake);
     }
 
-    /// Changes the life, and wakes everybody.
+    /// Makes a change, and then wakes everybody.
     #[cfg_attr(amqp_pauses, track_caller)]
-    pub(super) fn change<T>(&self, change: impl FnOnce(&mut SubscriptionState) -> T) -> T {
-        self.change_locked(|locked| change(&mut locked.state))
-    }
-
-    #[cfg_attr(amqp_pauses, track_caller)]
-    fn change_locked<T>(&self, change: impl FnOnce(&mut Locked) -> T) -> T {
-        let result: T = change(&mut self.locked.lock());
+    fn change<T>(&self, change: impl FnOnce(&mut Locked) -> T) -> T {
+        let result = change(&mut self.locked.lock());
         self.wake(Wake::Everybody);
         result
     }
 
+    #[inline]
     fn wake(&self, wake: Wake) {
+        if wake != Wake::Nobody {
+            self.wake_somebody(wake);
+        }
+    }
+
+    fn wake_somebody(&self, wake: Wake) {
         let reader: Option<Waker> = self.locked.lock().reader.take();
         if let Some(reader) = reader {
             reader.wake();
@@ -188,19 +180,10 @@ impl SharedState {
         }
     }
 
-    #[cfg_attr(amqp_pauses, track_caller)]
-    pub(super) fn advance(&self, trigger: Trigger) {
-        self.change(|state| state.advance(trigger));
-    }
-
-    pub(super) fn note(&self, event: PrefetchEvent) {
-        self.change(|state| state.unacked.prefetch.note(event));
-    }
-
     /// Makes `source` the current consumer.
     pub(super) fn accept(&self, source: &Arc<Source>) {
-        self.change_locked(|locked| {
-            locked.state.advance(Trigger::Accepted(source.key));
+        self.change(|locked| {
+            let _ = locked.state.handle(Trigger::Accepted(source.key).into());
             locked.source.replace(source.clone())
         });
     }
@@ -212,25 +195,25 @@ impl SharedState {
 
     /// Gives up the consumer that was accepted last, and returns it.
     pub(super) fn take_source(&self) -> Option<Arc<Source>> {
-        self.change_locked(|locked| {
-            locked.state.advance(Trigger::Interrupted);
+        self.change(|locked| {
+            let _ = locked.state.handle(Trigger::Interrupted.into());
             locked.source.take()
         })
     }
 
     pub(super) fn tell_reader(&self, interruption: Interruption) {
-        self.change_locked(|locked| locked.interruption.replace(interruption));
+        self.change(|locked| locked.interruption.replace(interruption));
     }
 
-    /// Hands out no more deliveries, and makes the owner end the consumer.
+    /// Hands out no more deliveries, and makes the task end the consumer.
     pub(in crate::client) fn stop(&self) {
-        self.advance(Trigger::Stop(Cause::Asked));
+        self.handle(Trigger::Stop(Cause::Asked));
     }
 
     /// Like [`stop`](Self::stop), with an error for the application.
     pub(super) fn fail(&self, error: Error) {
-        self.change_locked(|locked| {
-            locked.state.advance(Trigger::Stop(Cause::Failed));
+        self.change(|locked| {
+            let _ = locked.state.handle(Trigger::Stop(Cause::Failed).into());
             locked.error.replace(Arc::new(error))
         });
     }
@@ -247,25 +230,16 @@ impl SharedState {
 
     /// Waits until the subscription has tried to consume on this session, or will not try soon.
     pub(in crate::client) async fn tried(&self, session: u64) {
-        let has_tried =
-            |state: &SubscriptionState| state.tried_session.is_none_or(|tried| tried >= session);
-        self.wait_for(|state| state.has_stopped() || has_tried(state))
-            .await;
+        self.wait_for(|state| state.has_tried(session)).await;
     }
 
     /// Whether the application expects deliveries, but has no consumer that can get them.
     pub(in crate::client) fn lacks_consumer(&self) -> bool {
-        use Phase::*;
         // The phase is read last. A consumer never starts again, and before the client cancels one,
         // it changes the phase.
         let has_ended = |source: &Arc<Source>| !source.consumer.is_active();
         let ended = self.source().filter(has_ended).map(|source| source.key);
-        self.read(|state| match state.phase() {
-            Starting | Replacing(_) | Changing | HandingOver => false,
-            Checking | Active => state.current() == ended,
-            Waiting | Emptying | Resuming => true,
-            Stopping(cause) | Released(cause) | Ended(cause) => cause == Cause::Failed,
-        })
+        self.read(|state| state.lacks_consumer(ended))
     }
 
     pub(in crate::client) fn has_consumer(&self) -> bool {
@@ -283,16 +257,12 @@ impl SharedState {
 
     /// Whether a worker leaves a failed message unacked, because the broker refuses its copy.
     pub(in crate::client) fn holds_uncopied(&self) -> bool {
-        self.read(|state| state.unacked.holds_uncopied())
+        self.read(SubscriptionState::holds_uncopied)
     }
 
     /// Whether deliveries that nobody will settle fill the prefetch limit, so that the broker sends
     /// no more.
     pub(in crate::client) fn is_stalled(&self) -> bool {
-        self.read(|state| {
-            state.current().is_some_and(|key| {
-                state.unacked.room(key) == Some(0) && !state.unacked.is_full_of_oversized(key)
-            })
-        })
+        self.read(SubscriptionState::is_stalled)
     }
 }

@@ -14,7 +14,7 @@ use super::client_context::ClientContext;
 use super::delivery::Delivery;
 use super::reader::{Item, Reader};
 use super::shared_state::SharedState;
-use super::state::{Cause, Phase, PrefetchEvent, Trigger, WhoAcks};
+use super::state::{Cause, Event, PrefetchEvent, SubscriptionState, Trigger, WhoAcks};
 use super::task;
 use crate::api::{Canceller, Consume};
 use crate::boxed::SyncBoxed;
@@ -187,7 +187,7 @@ impl Subscription {
                  queue, and that is not auto-delete",
             ));
         }
-        shared.note(PrefetchEvent::Requested(deliveries));
+        shared.handle(PrefetchEvent::Requested(deliveries));
         Ok(())
     }
 
@@ -236,11 +236,11 @@ impl Subscription {
     fn wait_for_end(&self) -> SyncBoxed<'_, Result<(), Error>> {
         Box::pin(async move {
             let Reader { client, shared } = &self.reader;
-            let finished = shared.wait_for(|state| matches!(state.phase(), Phase::Ended(_)));
+            let finished = shared.wait_for(SubscriptionState::has_ended);
             let deadline: Duration = client.options.close_deadline();
             if timeout(deadline, finished).await.is_err() {
                 // The consumer ends in the background.
-                shared.change(|state| state.is_overdue = true);
+                shared.handle(Event::StopOverdue);
                 tracing::warn!(
                     queue = %OneLine(shared.queue()),
                     "the consumer has not ended in time, so acked messages may be redelivered"
@@ -276,7 +276,7 @@ fn cancel(client: &ClientContext, shared: &Arc<SharedState>) {
     if client.subscriptions.note_drop(shared) {
         client.topology.forget_if_auto_delete(shared.queue());
     }
-    shared.advance(Trigger::Stop(Cause::Dropped));
+    shared.handle(Trigger::Stop(Cause::Dropped));
 }
 
 impl Stream for Subscription {

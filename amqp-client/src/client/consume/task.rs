@@ -2,6 +2,7 @@
 //! application polls. That task is their only *owner*.
 
 mod bookmark;
+pub(super) mod cancel;
 pub(super) mod end;
 mod exclusive_ignored;
 mod open;
@@ -25,8 +26,8 @@ use self::replace::Step;
 use super::client_context::ClientContext;
 use super::shared_state::{Interruption, SharedState, Source};
 use super::state::{
-    DeliveryLimit, Outage, PrefetchEvent, Reason, SHORTEST_TIMEOUT, SubscriptionState, Trigger,
-    Unacked, WhoAcks, replacement_plan,
+    DeliveryLimit, Event, PrefetchEvent, Reason, SHORTEST_TIMEOUT, SubscriptionState, Trigger,
+    WhoAcks, replacement_plan,
 };
 use crate::api::Connection;
 use crate::client::backoff::{Backoff, pause};
@@ -36,7 +37,7 @@ use crate::client::session::connections::Route;
 use crate::client::session::links::Session;
 use crate::client::session::pool::Pool;
 use crate::client::session::quarantine::{Reading, Suspect};
-use crate::client::topology::facts::{Answers, QueueFacts};
+use crate::client::topology::facts::QueueFacts;
 use crate::client::topology::key::Key;
 use crate::client::topology::writer::QueueUse;
 use crate::config::NEVER;
@@ -80,10 +81,10 @@ pub(super) async fn start(
     if client.can_replace(shared) {
         // The answer to a commit would wait behind the whole backlog.
         if shared.acks == WhoAcks::InTransactions {
-            shared.note(PrefetchEvent::MustNotStall);
+            shared.handle(PrefetchEvent::MustNotStall);
         }
         if client.subscriptions.take_near_limit(shared.queue()) {
-            shared.change(|state| state.unacked.guard.found_danger());
+            shared.handle(Event::DangerInherited);
         }
     }
     let attempt = |pool: Arc<Pool>| async move {
@@ -94,7 +95,7 @@ pub(super) async fn start(
                 facts: client.topology.facts(shared.queue()),
                 broker: pool.connection.broker(),
             };
-            shared.change(|state| state.unacked.guard.starting(&limit));
+            shared.handle(Event::Starting(&limit));
         }
         let (bookmark, source) = Bookmark::begin(client, &pool, shared).await?;
         Ok((bookmark, source, open))
@@ -103,7 +104,7 @@ pub(super) async fn start(
     let reading = (MethodId::BASIC_CONSUME, shared.queue().clone());
     let (bookmark, source, open) = client.read_queue(&reading, attempt).await?;
     client.subscriptions.note_consumer(shared.queue());
-    shared.change(|state| state.tried_session = Some(0));
+    shared.handle(Event::Tried(0));
     shared.accept(&source);
     let owner = Task {
         client: client.clone(),
@@ -137,8 +138,7 @@ impl Task {
     }
 
     fn has_outage(&self) -> bool {
-        self.shared
-            .read(|state| state.unacked.prefetch.outage != Outage::None)
+        self.shared.read(SubscriptionState::has_outage)
     }
 
     async fn run(mut self, first: Arc<Source>) {
@@ -171,19 +171,13 @@ impl Task {
             self.shared.take_source();
             self.abort_change();
             self.bookmark.rewind();
-            let has_acked: bool = source.ask(Unacked::has_acked);
+            let has_acked: bool = source.ask(SubscriptionState::has_acked);
             if interruption.is_some() {
-                self.shared
-                    .change(|state| state.unacked.interrupt(source.key));
+                self.shared.handle(Event::Interrupted(source.key));
             }
             self.lower_prefetch_after(&source);
-            // The next consumer may find another queue of that name.
-            self.shared.change(|state| {
-                state.answers = Answers {
-                    is_stream: state.answers.is_stream,
-                    ..Answers::default()
-                }
-            });
+
+            self.shared.handle(Event::AnswersOutdated);
             let ended = Ended {
                 has_counted: interruption.is_some() && source.counts_returns(),
                 may_have_timed_out: source.is_revoked() && source.may_have_timed_out(),
@@ -227,22 +221,19 @@ impl Task {
     /// Prepares the next consumer of a worker that is in an outage, or whose batches may be slow.
     async fn prepare_worker(&self, last: Ended) {
         if last.may_have_timed_out {
-            self.shared.note(PrefetchEvent::TimedOut);
+            self.shared.handle(PrefetchEvent::TimedOut);
         }
         let is_at_risk = self.has_outage() && last.has_counted && !self.shared.is_stream();
         if is_at_risk || (last.may_have_timed_out && self.shared.acks == WhoAcks::InBatches) {
             Box::pin(self.ask_type()).await;
         }
 
-        let limit = DeliveryLimit {
-            facts: self.shared.facts(self.stated()),
-            broker: self.connection().broker(),
-        };
-        let count = self
-            .shared
-            .read(|state| state.unacked.guard.highest_count());
-        if is_at_risk && limit.holds_one_in_outage(count) && self.client.can_replace(&self.shared) {
-            self.shared.note(PrefetchEvent::InterruptedInOutage);
+        if is_at_risk && self.client.can_replace(&self.shared) {
+            let limit = DeliveryLimit {
+                facts: self.shared.facts(self.stated()),
+                broker: self.connection().broker(),
+            };
+            self.shared.handle(Event::FailedInOutage(&limit));
         }
     }
 
@@ -318,8 +309,8 @@ impl Task {
         }
         // The buffer has the only copy of its messages. Until they are read, later ones are safer in the queue.
         if unread.count > 0 {
-            self.shared.advance(Trigger::ConsumerEnded);
-            self.shared.change(|state| state.tried_session = None);
+            self.shared.handle(Trigger::ConsumerEnded);
+            self.shared.handle(Event::Postponed);
             source.drained().await;
         }
     }
@@ -339,7 +330,7 @@ impl Task {
             }
         }
         self.bookmark.check(consumer).await.ok()?;
-        self.shared.advance(Trigger::Checked);
+        self.shared.handle(Trigger::Checked);
         Some(())
     }
 
@@ -400,8 +391,7 @@ impl Task {
             if let Ok(source) = &started {
                 self.shared.accept(source);
             }
-            self.shared
-                .change(|state| state.tried_session = Some(session.number));
+            self.shared.handle(Event::Tried(session.number));
             client.topology.note_consume_attempt(&key);
             let error = match started {
                 Ok(source) => return Ok(source),
@@ -441,7 +431,7 @@ impl Task {
             let suspect = Suspect::reading(&self.reading);
             if quarantine.contains(&suspect) {
                 // The client gets ready without this subscription.
-                self.shared.change(|state| state.tried_session = None);
+                self.shared.handle(Event::Postponed);
                 drop(session);
                 pause(quarantine.delay(&suspect), until).await;
                 session = wait_for_session(&self.client).await;
@@ -480,19 +470,19 @@ impl Drop for Task {
         }
         self.shared.stop();
         self.shared.take_source();
-        self.shared.advance(Trigger::Closed);
+        self.shared.handle(Trigger::Closed);
     }
 }
 
 /// Tells the guard when the probation of a suspect is over.
 async fn time_probations(shared: &SharedState) -> Infallible {
-    let next_end = |state: &SubscriptionState| state.unacked.guard.poll_timeout();
     loop {
-        shared.wait_for(|state| next_end(state).is_some()).await;
-        if let Some(end) = shared.read(next_end) {
+        shared
+            .wait_for(|state| state.probation_end().is_some())
+            .await;
+        if let Some(end) = shared.read(SubscriptionState::probation_end) {
             sleep_until(end).await;
-            let now = Instant::now();
-            shared.change(|state| state.unacked.guard.handle_timeout(now));
+            shared.handle(Event::ProbationDue(Instant::now()));
         }
     }
 }

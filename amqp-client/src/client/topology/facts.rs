@@ -75,7 +75,7 @@ impl Fact {
         }
     }
 
-    fn or(self, other: Fact) -> Self {
+    pub(in crate::client) fn or(self, other: Fact) -> Self {
         match self {
             Fact::Unknown => other,
             Fact::Yes | Fact::No => self,

@@ -8,8 +8,9 @@ use std::time::Duration;
 use super::Delivery;
 use super::progress::Verdict;
 use crate::client::consume::state::{
-    PrefetchEvent, Reason, SHORTEST_TIMEOUT, Trigger, Wake, replacement_plan,
+    PrefetchEvent, Reason, SHORTEST_TIMEOUT, SubscriptionState, replacement_plan,
 };
+use crate::client::consume::task::cancel;
 
 /// A call is slow from this share of the timeout. A message can wait behind two calls if the first
 /// batch was not full, or if the prefetch has just been raised. Three calls must therefore fit.
@@ -36,13 +37,7 @@ impl Delivery {
         let is_slow = |timeout: Duration| call >= timeout / 100 * SLOW_CALL_PERCENT;
 
         let limit = (held >= SHORTEST_TIMEOUT).then_some(prefetch);
-        source.shared.step(|state| {
-            state
-                .unacked
-                .prefetch
-                .note(PrefetchEvent::AfterTimeout(limit));
-            Wake::Nobody
-        });
+        source.shared.handle(PrefetchEvent::AfterTimeout(limit));
 
         if source.is_revoked() {
             return limit.is_some() && source.may_have_timed_out();
@@ -82,7 +77,7 @@ impl Delivery {
         let was_raised = source.consume.prefetch < prefetch;
         // The first timeout has lowered the prefetch, but the batch that came then has had to wait.
         let was_lowered = source.consume.prefetch > prefetch && !spare.is_empty();
-        let requested = shared.read(|state| state.unacked.prefetch.requested);
+        let requested = shared.read(SubscriptionState::requested_prefetch);
         let has_excess =
             requested > prefetch || was_lowered || (was_raised && consumer.unread().count > 0);
         let mut situation = current.situation(received.client.topology.facts(received.queue()));
@@ -92,23 +87,13 @@ impl Delivery {
             return false;
         }
 
-        let has_begun = shared.change(|state| {
-            let is_active = state.is_active(current.key);
-            if is_active {
-                state
-                    .unacked
-                    .prefetch
-                    .note(PrefetchEvent::Requested(prefetch));
-                state.advance(Trigger::ChangeDue(reason));
-            }
-            is_active
-        });
-        if has_begun {
-            // The owner's cancel would come after the acks of the call, which fetch another batch.
-            consumer.cancel_once();
-            spare.iter().for_each(|delivery| delivery.give_back());
-        }
-        has_begun
+        let Some(how) = current.calls_are_slow(prefetch, reason) else {
+            return false;
+        };
+        // The task's cancel would come after the acks of the call, which fetch another batch.
+        cancel::now(&current, how);
+        spare.iter().for_each(|delivery| delivery.give_back());
+        true
     }
 
     /// Unlike a requeue by the application, this one explains no delivery count of other messages.

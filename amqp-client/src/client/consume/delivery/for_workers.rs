@@ -5,7 +5,7 @@ use std::future::pending;
 
 use super::Delivery;
 use super::progress::Verdict;
-use crate::client::consume::state::{PrefetchEvent, Treatment};
+use crate::client::consume::state::{DeliveryEvent, PrefetchEvent, Treatment};
 use crate::driver::Revocation;
 
 impl Delivery {
@@ -33,8 +33,7 @@ impl Delivery {
     /// this one for a retry.
     pub(in crate::client) fn note_survived(&self) {
         if let Some(source) = self.source().filter(|_| self.redelivered()) {
-            let tag = self.tag();
-            (source.shared).change(|state| state.unacked.guard.released(tag));
+            source.handle(DeliveryEvent::Survived(self.tag()));
         }
     }
 
@@ -56,9 +55,7 @@ impl Delivery {
             return;
         };
         self.settle_by(Verdict::Requeue, |message| {
-            let count = message.delivery_count();
-            let shared = &source.shared;
-            shared.change(|state| state.unacked.count_uncopied(source.key, count));
+            source.handle(DeliveryEvent::Uncopied(message.delivery_count()));
             source.channel.pass_over(message.tag()).is_ok()
         });
     }
@@ -81,7 +78,7 @@ impl Delivery {
     /// Tells the subscription that the handler is unavailable, until a message is acked or rejected.
     pub(in crate::client) fn note_outage(&self) {
         if let Some(source) = self.source() {
-            source.shared.note(PrefetchEvent::Unavailable);
+            source.shared.handle(PrefetchEvent::Unavailable);
         }
     }
 

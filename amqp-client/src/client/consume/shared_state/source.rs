@@ -5,12 +5,14 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use amqp_codec::{ReplyCode, ShortStr};
+use tokio::time::Instant;
 
 use super::SharedState;
 use crate::api::{self, Channel, Consume, Consumer};
 use crate::client::consume::saved_copy::SavedCopy;
 use crate::client::consume::state::{
-    ConsumerKey, DeliveryLimit, Outage, Situation, SubscriptionState, Unacked, Wake,
+    Cancel, ConsumerKey, Decision, DeliveryEvent, DeliveryLimit, Event, NewConsumer, Reason,
+    Redelivered, Situation, SubscriptionState,
 };
 use crate::client::consume::stream::Track;
 use crate::client::consume::tx::committer::Committer;
@@ -48,7 +50,7 @@ impl Unsaved {
     }
 }
 
-/// An [`Inlet`] that belongs to a subscription. The owner, the reader and the deliveries share it.
+/// An [`Inlet`] that belongs to a subscription. The task, the reader and the deliveries share it.
 pub(in crate::client::consume) struct Source {
     inlet: Inlet,
     pub(in crate::client::consume) key: ConsumerKey,
@@ -71,11 +73,15 @@ impl Source {
         inlet: Inlet,
         track: Track,
     ) -> Arc<Self> {
+        let NewConsumer {
+            key,
+            is_guarded,
+            is_for_outage,
+        } = shared.change(|locked| locked.state.add_consumer(inlet.consume.prefetch));
         Arc::new(Source {
-            key: shared.change(|state| state.unacked.add(inlet.consume.prefetch)),
-            is_guarded: shared.read(|state| state.unacked.guard.prefetch().is_some()),
-            is_for_outage: shared
-                .read(|state| state.unacked.prefetch.outage == Outage::Interrupted),
+            key,
+            is_guarded,
+            is_for_outage,
             inlet,
             shared: shared.clone(),
             unsaved: Mutex::default(),
@@ -103,9 +109,7 @@ impl Source {
             limit: self.limit(stated),
             is_stream: self.shared.is_stream(),
             is_lowered: self.is_guarded || self.is_for_outage,
-            highest_read: self
-                .shared
-                .read(|state| state.unacked.guard.highest_count()),
+            highest_read: self.shared.read(SubscriptionState::highest_count),
             highest_waiting: unread.highest_count.unwrap_or(0),
         }
     }
@@ -136,24 +140,59 @@ impl Source {
         counts_returns(self.broker, &self.channel)
     }
 
-    /// Tells the guard that the application has requeued a message in a way that counts.
-    pub(in crate::client::consume) fn note_counted_requeue(&self) {
-        self.shared.step(|state| {
-            state.unacked.guard.requeued_as_failed();
-            Wake::Nobody
-        });
+    #[inline(always)]
+    pub(in crate::client::consume) fn handle(&self, event: DeliveryEvent<'_>) {
+        let wake = (self.shared.locked.lock().state).handle_delivery(self.key, event);
+        self.shared.wake(wake);
     }
 
-    /// Cancels the consumer now if the application will take no more deliveries from it.
-    pub(in crate::client::consume) fn stop_unless_current(&self) {
-        if self.shared.read(SubscriptionState::current) != Some(self.key) {
-            self.consumer.stop();
+    /// Asks the state about this consumer.
+    pub(in crate::client::consume) fn ask<T>(
+        &self,
+        ask: fn(&SubscriptionState, ConsumerKey) -> T,
+    ) -> T {
+        self.shared.read(|state| ask(state, self.key))
+    }
+
+    /// Asks what to do with a message that has failed before. A suspect that has to be isolated
+    /// becomes unread again.
+    pub(in crate::client::consume) fn redelivered(
+        &self,
+        message: &mut api::Delivery,
+        redelivered: &Redelivered,
+        limit: &DeliveryLimit,
+    ) -> Decision {
+        let now = Instant::now();
+        let mut locked = self.shared.locked.lock();
+        let (decision, wake) = locked.state.redelivered(self.key, redelivered, limit, now);
+        if decision == Decision::Isolate {
+            // Under this lock, so that a task that ends the consumer finds the message.
+            self.consumer.put_back(message);
         }
+        drop(locked);
+        self.shared.wake(wake);
+        decision
     }
 
-    /// Asks the subscription's window about this consumer.
-    pub(in crate::client::consume) fn ask<T>(&self, ask: fn(&Unacked, ConsumerKey) -> T) -> T {
-        self.shared.read(|state| ask(&state.unacked, self.key))
+    /// See [`SubscriptionState::calls_are_slow`].
+    pub(in crate::client::consume) fn calls_are_slow(
+        &self,
+        prefetch: u16,
+        reason: Reason,
+    ) -> Option<Cancel> {
+        self.shared
+            .change(|locked| locked.state.calls_are_slow(self.key, prefetch, reason))
+    }
+
+    /// See [`SubscriptionState::abandon`].
+    pub(in crate::client::consume) fn abandon(&self) -> bool {
+        self.shared.change(|locked| locked.state.abandon(self.key))
+    }
+
+    /// See [`SubscriptionState::channel_closed`].
+    pub(in crate::client::consume) fn channel_closed(&self) -> u64 {
+        self.shared
+            .change(|locked| locked.state.channel_closed(self.key))
     }
 
     /// Waits until the application holds no delivery, and will get none.
@@ -161,11 +200,6 @@ impl Source {
         self.shared
             .wait_for(|state| state.is_drained(self.key))
             .await;
-    }
-
-    /// Counts a delivery as held no longer.
-    pub(in crate::client::consume) fn release(&self) {
-        self.shared.step(|state| state.release(self.key));
     }
 
     pub(in crate::client::consume) fn needs_acks(&self) -> bool {
@@ -181,13 +215,13 @@ impl Source {
     pub(in crate::client::consume) async fn add_prefetch(&self, deliveries: i16) {
         let change = self
             .shared
-            .change(|state| state.unacked.add_extra(self.key, deliveries));
+            .change(|locked| locked.state.add_prefetch(self.key, deliveries));
         let mut answered = self.answered_change.lock().await;
         if *answered >= change {
             return;
         }
 
-        let limit = self.ask(Unacked::running_limit);
+        let limit = self.ask(SubscriptionState::running_limit);
         // If the channel has ended, so has its limit.
         let _ = self.channel.change_prefetch(limit.deliveries).await;
         *answered = limit.last_change;
@@ -209,6 +243,6 @@ impl Deref for Source {
 
 impl Drop for Source {
     fn drop(&mut self) {
-        self.shared.change(|state| state.unacked.remove(self.key));
+        self.shared.handle(Event::Forgotten(self.key));
     }
 }

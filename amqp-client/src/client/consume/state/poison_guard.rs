@@ -56,7 +56,7 @@ enum State {
 
 /// How a worker has to handle a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(in crate::client) enum Treatment {
+pub(in crate::client::consume) enum Treatment {
     #[default]
     Ordinary,
     /// Beside others, but no further message comes before a suspect is settled.
@@ -69,7 +69,7 @@ pub(in crate::client) enum Treatment {
 
 /// What the subscription does with a redelivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::client) enum Decision {
+pub(in crate::client::consume) enum Decision {
     HandOut(Treatment),
     /// Keep it, requeue the other unread messages, and replace the consumer.
     Isolate,
@@ -77,26 +77,26 @@ pub(in crate::client) enum Decision {
 
 /// How a low prefetch rises.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::client) enum Growth {
+pub(super) enum Growth {
     Double,
     /// To the application's limit, because each further step would keep one more channel open.
     AtOnce,
 }
 
 /// A message that has been delivered before, and the consumer that has got it.
-pub(in crate::client) struct Redelivery {
-    pub(in crate::client) tag: DeliveryTag,
-    pub(in crate::client) counts: Counts,
+pub(super) struct Redelivery {
+    pub(super) tag: DeliveryTag,
+    pub(super) counts: Counts,
     /// Whether the consumer has started with the guard's prefetch.
-    pub(in crate::client) is_guarded: bool,
+    pub(super) is_guarded: bool,
     /// Whether the consumer may have other messages, and can be replaced now.
-    pub(in crate::client) can_isolate: bool,
+    pub(super) can_isolate: bool,
     /// Whether the reader holds other messages.
-    pub(in crate::client) joins_others: bool,
+    pub(super) joins_others: bool,
 }
 
 #[derive(Debug, Default)]
-pub(in crate::client) struct PoisonGuard {
+pub(super) struct PoisonGuard {
     acks: WhoAcks,
     state: State,
     /// The acks of the current consumer that speak for a higher prefetch.
@@ -120,7 +120,7 @@ pub(in crate::client) struct PoisonGuard {
 }
 
 impl PoisonGuard {
-    pub(in crate::client) fn new(acks: WhoAcks) -> Self {
+    pub(super) fn new(acks: WhoAcks) -> Self {
         PoisonGuard {
             acks,
             ..PoisonGuard::default()
@@ -130,7 +130,7 @@ impl PoisonGuard {
     // ----- what comes out -----
 
     /// The highest prefetch limit for the next consumer.
-    pub(in crate::client) fn prefetch(&self) -> Option<u16> {
+    pub(super) fn prefetch(&self) -> Option<u16> {
         match self.state {
             State::Off => None,
             State::Precaution(prefetch) | State::Low(prefetch) => Some(prefetch),
@@ -138,34 +138,34 @@ impl PoisonGuard {
     }
 
     /// Whether the next subscription to the queue should start low.
-    pub(in crate::client) fn has_found_danger(&self) -> bool {
+    pub(super) fn has_found_danger(&self) -> bool {
         matches!(self.state, State::Low(_))
     }
 
     /// Whether the reader may take another message.
     #[inline]
-    pub(in crate::client) fn admits_more(&self) -> bool {
+    pub(super) fn admits_more(&self) -> bool {
         self.alone.is_none() && self.on_probation.len() <= self.survived
     }
 
-    pub(in crate::client) fn quick_acks(&self) -> u64 {
+    pub(super) fn quick_acks(&self) -> u64 {
         self.quick_acks
     }
 
-    pub(in crate::client) fn highest_count(&self) -> u64 {
+    pub(super) fn highest_count(&self) -> u64 {
         self.highest_count
     }
 
-    pub(in crate::client) fn isolated_count(&self) -> u64 {
+    pub(super) fn isolated_count(&self) -> u64 {
         self.isolated_count
     }
 
-    pub(in crate::client) fn gone_alone(&self) -> u64 {
+    pub(super) fn gone_alone(&self) -> u64 {
         self.gone_alone
     }
 
     /// When to call [`handle_timeout`](Self::handle_timeout).
-    pub(in crate::client) fn poll_timeout(&self) -> Option<Instant> {
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
         self.on_probation.front().map(|(_, end)| *end)
     }
 
@@ -174,7 +174,7 @@ impl PoisonGuard {
     /// The first consumer is about to start. A low start has a price in every run: a later consumer
     /// gets its whole prefetch on top of the first message, that message can count twice at a stop,
     /// and a single active consumer would lose the queue. Only batches or a low limit justify that.
-    pub(in crate::client) fn starting(&mut self, limit: &DeliveryLimit) {
+    pub(super) fn starting(&mut self, limit: &DeliveryLimit) {
         let is_worthwhile =
             self.acks == WhoAcks::InBatches || (limit.is_below_default() && !limit.is_very_low());
         if self.state == State::Off
@@ -187,16 +187,12 @@ impl PoisonGuard {
         }
     }
 
-    pub(in crate::client) fn consumer_started(&mut self) {
+    pub(super) fn consumer_started(&mut self) {
         self.quick_acks = 0;
     }
 
     /// A consumer has ended. `highest_count` is that of its unread messages.
-    pub(in crate::client) fn consumer_ended(
-        &mut self,
-        highest_count: Option<u64>,
-        limit: &DeliveryLimit,
-    ) {
+    pub(super) fn consumer_ended(&mut self, highest_count: Option<u64>, limit: &DeliveryLimit) {
         // The handler of that message may never return.
         self.alone = None;
         self.isolated_count = 0;
@@ -206,19 +202,19 @@ impl PoisonGuard {
     }
 
     /// Messages near their limit are at the head of the queue.
-    pub(in crate::client) fn found_danger(&mut self) {
+    pub(super) fn found_danger(&mut self) {
         self.state = State::Low(1);
     }
 
     /// The last isolation was called off.
-    pub(in crate::client) fn found_no_danger(&mut self) {
+    pub(super) fn found_no_danger(&mut self) {
         self.state = State::Off;
         self.excused = 0;
         self.isolated_count = 0;
     }
 
     /// The reader needs more deliveries than a consumer with this prefetch limit gets.
-    pub(in crate::client) fn prefetch_is_too_low(&mut self, low: u16, growth: Growth) {
+    pub(super) fn prefetch_is_too_low(&mut self, low: u16, growth: Growth) {
         if let State::Precaution(prefetch) | State::Low(prefetch) = &mut self.state
             && *prefetch == low
         {
@@ -233,11 +229,11 @@ impl PoisonGuard {
 
     /// A consumer with the guard's prefetch has got a message for the first time, so those that
     /// have failed are gone.
-    pub(in crate::client) fn delivered_fresh(&mut self) {
+    pub(super) fn delivered_fresh(&mut self) {
         self.state = State::Off;
     }
 
-    pub(in crate::client) fn redelivered(
+    pub(super) fn redelivered(
         &mut self,
         message: &Redelivery,
         limit: &DeliveryLimit,
@@ -287,7 +283,7 @@ impl PoisonGuard {
     /// The current consumer, which has the guard's prefetch, has got the ack for a redelivery. That
     /// speaks for prefetching more if it has come quickly, and the message would have survived one
     /// more fault. The next message may have to go alone too, if this one had to.
-    pub(in crate::client) fn acked(
+    pub(super) fn acked(
         &mut self,
         tag: DeliveryTag,
         held_for: Duration,
@@ -300,12 +296,12 @@ impl PoisonGuard {
     }
 
     /// The application has requeued a message in a way that counts as a failed delivery.
-    pub(in crate::client) fn requeued_as_failed(&mut self) {
+    pub(super) fn requeued_as_failed(&mut self) {
         self.has_requeued = true;
     }
 
     /// The reader has settled or dropped a redelivery, or its handler has returned.
-    pub(in crate::client) fn released(&mut self, tag: DeliveryTag) {
+    pub(super) fn released(&mut self, tag: DeliveryTag) {
         self.alone.take_if(|alone| *alone == tag);
         if let Some(index) = self
             .on_probation
@@ -317,7 +313,7 @@ impl PoisonGuard {
         }
     }
 
-    pub(in crate::client) fn handle_timeout(&mut self, now: Instant) {
+    pub(super) fn handle_timeout(&mut self, now: Instant) {
         while self.poll_timeout().is_some_and(|end| end <= now) {
             self.on_probation.pop_front();
             self.survived += 1;

@@ -1,4 +1,7 @@
-//! Decides the prefetch limit of a subscription's consumers. Pure.
+//! Decides the prefetch limit of a subscription's consumers.
+//!
+//! Each reason for another limit is a [`PrefetchEvent`], and a rule in [`Prefetch::limit`]. The task
+//! replaces the consumer whenever that limit differs from the one that it has applied.
 //!
 //! A consumer may get a lower limit than the application has asked for, to protect messages. That
 //! limit doubles whenever the application holds all it allows and asks for more, so a program that
@@ -6,6 +9,7 @@
 
 use std::time::Duration;
 
+use super::event::Wake;
 use crate::api::Consume;
 
 /// A consumer that the broker ends sooner is not taken to have timed out, so quick calls always keep
@@ -13,21 +17,21 @@ use crate::api::Consume;
 pub(in crate::client::consume) const SHORTEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, Default)]
-pub(in crate::client::consume) struct Prefetch {
+pub(super) struct Prefetch {
     /// The limit that the application has asked for, or 0 for none.
-    pub(in crate::client::consume) requested: u16,
+    requested: u16,
     /// Stands in for a missing limit, where a stall of the connection has done harm, or would.
     limit_against_stall: Option<u16>,
     /// The limit of the consumer that has started last.
-    pub(in crate::client::consume) applied: u16,
+    applied: u16,
     /// Takes the place of `requested` after a consumer timeout.
     after_timeout: Option<u16>,
-    pub(in crate::client::consume) outage: Outage,
+    outage: Outage,
 }
 
 /// Whether the handler of a worker is unavailable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(in crate::client::consume) enum Outage {
+pub(super) enum Outage {
     #[default]
     None,
     Begun,
@@ -54,10 +58,21 @@ pub(in crate::client::consume) enum PrefetchEvent {
 }
 
 impl Prefetch {
-    pub(in crate::client::consume) fn note(&mut self, event: PrefetchEvent) {
+    pub(super) fn new(requested: u16) -> Self {
+        Prefetch {
+            requested,
+            ..Prefetch::default()
+        }
+    }
+
+    pub(super) fn handle(&mut self, event: PrefetchEvent) -> Wake {
         match event {
             PrefetchEvent::Requested(limit) => self.requested = limit,
-            PrefetchEvent::AfterTimeout(limit) => self.after_timeout = limit,
+            // This comes with each call, and changes no limit.
+            PrefetchEvent::AfterTimeout(limit) => {
+                self.after_timeout = limit;
+                return Wake::Nobody;
+            }
             PrefetchEvent::TimedOut => {
                 self.requested = self.after_timeout.unwrap_or(self.requested)
             }
@@ -83,16 +98,29 @@ impl Prefetch {
                 self.limit_against_stall = self.limit_against_stall.map(raise);
             }
         }
+        Wake::Everybody
+    }
+
+    pub(super) fn requested(&self) -> u16 {
+        self.requested
+    }
+
+    pub(super) fn applied(&self) -> u16 {
+        self.applied
+    }
+
+    pub(super) fn outage(&self) -> Outage {
+        self.outage
     }
 
     /// A message was handled. Returns whether that changes the limit.
     #[inline]
-    pub(in crate::client::consume) fn end_outage(&mut self) -> bool {
+    pub(super) fn end_outage(&mut self) -> bool {
         std::mem::take(&mut self.outage) == Outage::Interrupted
     }
 
     /// The limit for the next consumer.
-    pub(in crate::client::consume) fn limit(&self) -> Option<u16> {
+    pub(super) fn limit(&self) -> Option<u16> {
         if self.outage == Outage::Interrupted {
             return Some(1);
         }

@@ -48,7 +48,7 @@ impl Situation<'_> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::client) struct ReplacementPlan {
     pub(in crate::client) bridge: Bridge,
-    pub(in crate::client) cancel: Cancel,
+    pub(in crate::client) cancel: CancelTime,
     pub(in crate::client) unread: Unread,
 }
 
@@ -56,7 +56,7 @@ impl ReplacementPlan {
     /// The only plan for `SlowCalls` and `TimedOut`.
     pub(in crate::client) const REQUEUE: ReplacementPlan = ReplacementPlan {
         bridge: Bridge::None,
-        cancel: Cancel::AtOnce,
+        cancel: CancelTime::AtOnce,
         unread: Unread::Requeue,
     };
 }
@@ -72,7 +72,7 @@ pub(in crate::client) enum Bridge {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::client) enum Cancel {
+pub(in crate::client) enum CancelTime {
     AtOnce,
     /// When the prefetch limit is full, so that no delivery crosses the cancel.
     WhenFull,
@@ -116,13 +116,13 @@ pub(in crate::client) fn plan(reason: Reason, old: &Situation<'_>) -> Option<Rep
     match reason {
         Reason::Prefetch if old.is_stream => Some(ReplacementPlan {
             bridge: Bridge::Successor,
-            cancel: Cancel::AfterHandOver,
+            cancel: CancelTime::AfterHandOver,
             unread: Unread::Read,
         }),
         Reason::Prefetch => {
             let cancel = match old.is_lowered || old.may_lose_crossing_delivery() {
-                true => Cancel::WhenFull,
-                false => Cancel::AtOnce,
+                true => CancelTime::WhenFull,
+                false => CancelTime::AtOnce,
             };
             Some(plan(Bridge::Successor, cancel, Unread::Read))
         }
@@ -141,12 +141,12 @@ pub(in crate::client) fn plan(reason: Reason, old: &Situation<'_>) -> Option<Rep
                 false => Unread::RequeueOverflow,
             };
             (old.consume.prefetch == 0 && facts.single_active != Fact::Yes && !risks_message)
-                .then(|| plan(Bridge::Placeholder, Cancel::AtOnce, unread))
+                .then(|| plan(Bridge::Placeholder, CancelTime::AtOnce, unread))
         }
         Reason::Suspect => (old.consume.prefetch != 1).then(|| {
             plan(
                 Bridge::Placeholder,
-                Cancel::AtOnce,
+                CancelTime::AtOnce,
                 Unread::RequeueBehindSuspect,
             )
         }),

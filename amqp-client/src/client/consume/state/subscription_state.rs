@@ -1,234 +1,277 @@
-//! The life of a subscription, as a pure state machine.
+//! The state of a subscription, and all that changes it.
 //!
-//! ```text
-//!            Accepted            Checked           ChangeBegun             ReadOut
-//!  Starting ---------> Checking ---------> Active ------------> Changing ----------> HandingOver
-//!                       ^ ^  |              ^  |                 |    |                   |
-//!                       | |  +-> Waiting ---+  |  ConsumerEnded  |    |                   |
-//!              Accepted | |  OffsetMissing     +---> Emptying <--+    |                   |
-//!                       | |                             |             |     Accepted      |
-//!                       | +-----------------------------|-------------+-------------------+
-//!       Interrupted     |             ReadOut           |
-//!  any ------------> Resuming <-------------------------+
-//!
-//!       Stop              Released              Closed
-//!  any ------> Stopping -----------> Released ---------> Ended
-//! ```
-//!
-//! A subscription reads from one consumer at a time, its *current* one. The application may still
-//! hold deliveries of earlier ones, and the [`Unacked`] counts them all. On a stream, a successor
-//! is `Accepted` straight from `Active`. If nothing may be handed out before a change begins,
-//! `ChangeDue` leads from `Active` to `Replacing`. If the change is called off, `Checked` leads back.
+//! Most events only say whom to wake, and go through [`handle`](SubscriptionState::handle) or
+//! [`handle_delivery`](SubscriptionState::handle_delivery). Those that need an answer have a method
+//! each. The [`queries`] change nothing.
 
-use self::Phase::*;
-use super::poison_guard::PoisonGuard;
+mod queries;
+
+use tokio::time::Instant;
+
+use super::delivery_limit::{Counts, DeliveryLimit};
+use super::event::{Cancel, DeliveryEvent, Event, Handled, Wake};
+use super::phase::{Cause, Phase, Trigger};
+use super::poison_guard::{Decision, Redelivery};
+use super::prefetch::{Outage, PrefetchEvent};
 use super::replacement_plan::Reason;
 use super::unacked::{ConsumerKey, Unacked};
 use super::who_acks::WhoAcks;
-use crate::client::topology::facts::Answers;
+use crate::client::topology::facts::{Answers, Fact};
+use crate::proto::DeliveryTag;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(in crate::client) enum Phase {
-    /// The broker has not accepted the first consumer yet.
-    #[default]
-    Starting,
-    /// The owner has not checked the first delivery of the consumer yet.
-    Checking,
-    /// The stream does not have the message at which the consumer is to resume, or not yet.
-    Waiting,
-    Active,
-    /// Nothing is handed out until the prefetch limit is full, or unread messages have gone back.
-    Replacing(Reason),
-    /// The consumer is cancelled in favour of a successor. Its unread deliveries come first.
-    Changing,
-    /// Those deliveries are read, and the successor is about to take over.
-    HandingOver,
-    /// The consumer has ended without a successor. The application reads what it has left.
-    Emptying,
-    /// The owner tries to start a new consumer.
-    Resuming,
-    /// The application only settles the deliveries that it holds.
-    Stopping(Cause),
-    /// The last consumer is cancelled, and its unread deliveries have gone back.
-    Released(Cause),
-    /// The channel of the last consumer has closed.
-    Ended(Cause),
-}
-
-/// Why a subscription ends. If there are several causes, the last one in this list counts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::client) enum Cause {
-    /// Its worker stops, or its client closes.
-    Asked,
-    Failed,
-    /// The application has dropped or cancelled it.
-    Dropped,
-}
-
-#[derive(Debug, Clone, Copy)]
-pub(in crate::client) enum Trigger {
-    /// The broker has accepted this consumer, and it is its turn.
-    Accepted(ConsumerKey),
-    OffsetMissing,
-    Checked,
-    ChangeDue(Reason),
-    ChangeBegun,
-    ConsumerEnded,
-    /// The application has found the end of the current consumer's deliveries.
-    ReadOut,
-    /// The owner has given up the current consumer.
-    Interrupted,
-    Stop(Cause),
-    Released,
-    Closed,
-}
-
-impl Phase {
-    fn next(self, trigger: Trigger) -> Self {
-        match (self, trigger) {
-            (Stopping(cause), Trigger::Stop(new)) => Stopping(cause.max(new)),
-            (Released(cause), Trigger::Stop(new)) => Released(cause.max(new)),
-            (Ended(cause), Trigger::Stop(new)) => Ended(cause.max(new)),
-            (Stopping(cause), Trigger::Released) => Released(cause),
-            (Stopping(cause) | Released(cause), Trigger::Closed) => Ended(cause),
-            (Stopping(_) | Released(_) | Ended(_), _) => self,
-            // The call that starts the consumer was dropped too, so there will be no owner.
-            (Starting, Trigger::Stop(Cause::Dropped)) => Ended(Cause::Dropped),
-            (_, Trigger::Stop(cause)) => Stopping(cause),
-            (_, Trigger::Accepted(_)) => Checking,
-            (Checking, Trigger::OffsetMissing) => Waiting,
-            (Checking | Waiting | Replacing(_), Trigger::Checked) => Active,
-            (Active, Trigger::ChangeDue(reason)) => Replacing(reason),
-            (Active | Replacing(_), Trigger::ChangeBegun) => Changing,
-            (Changing, Trigger::ReadOut) => HandingOver,
-            (Active | Changing, Trigger::ConsumerEnded) => Emptying,
-            // The application can find the end of a consumer before the owner does.
-            (Active | Replacing(Reason::Prefetch) | Emptying, Trigger::ReadOut)
-            | (HandingOver, Trigger::ConsumerEnded)
-            | (_, Trigger::Interrupted) => Resuming,
-            (
-                _,
-                Trigger::OffsetMissing
-                | Trigger::Checked
-                | Trigger::ChangeDue(_)
-                | Trigger::ChangeBegun
-                | Trigger::ConsumerEnded
-                | Trigger::ReadOut
-                | Trigger::Released
-                | Trigger::Closed,
-            ) => self,
-        }
-    }
-
-    fn hands_out(self) -> bool {
-        matches!(self, Active | Changing | Emptying)
-    }
-
-    /// `None` until the subscription has stopped.
-    pub(in crate::client) fn cause(self) -> Option<Cause> {
-        match self {
-            Stopping(cause) | Released(cause) | Ended(cause) => Some(cause),
-            _ => None,
-        }
-    }
-}
-
-/// Who has to look at the subscription again after a step.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::client) enum Wake {
-    Nobody,
-    Reader,
-    Everybody,
-}
-
-#[derive(Debug, Default)]
-pub(in crate::client) struct SubscriptionState {
+#[derive(Debug)]
+pub(in crate::client::consume) struct SubscriptionState {
     phase: Phase,
     current: Option<ConsumerKey>,
-    pub(in crate::client) unacked: Unacked,
-
+    unacked: Unacked,
+    /// What the broker has said about the queue.
+    answers: Answers,
     /// The last session on which the subscription has tried to consume. `None` if recovery need not
     /// wait for it.
-    pub(in crate::client) tried_session: Option<u64>,
+    tried_session: Option<u64>,
     /// Whether a stop has waited for the end until its deadline. The phases go on regardless.
-    pub(in crate::client) is_overdue: bool,
-    /// What the broker has said about the queue since the last interruption.
-    pub(in crate::client) answers: Answers,
+    is_overdue: bool,
+}
+
+/// A consumer that has just started.
+pub(in crate::client::consume) struct NewConsumer {
+    pub(in crate::client::consume) key: ConsumerKey,
+    /// Whether it has the prefetch limit of the guard.
+    pub(in crate::client::consume) is_guarded: bool,
+    /// Whether it has the limit of 1, to keep the queue alive in an outage.
+    pub(in crate::client::consume) is_for_outage: bool,
+}
+
+/// A message that has failed before, and its consumer.
+pub(in crate::client::consume) struct Redelivered {
+    pub(in crate::client::consume) tag: DeliveryTag,
+    pub(in crate::client::consume) counts: Counts,
+    pub(in crate::client::consume) is_guarded: bool,
+    /// Whether there is a plan to replace the consumer for a suspect.
+    pub(in crate::client::consume) is_replaceable: bool,
 }
 
 impl SubscriptionState {
-    pub(in crate::client) fn new(prefetch: u16, acks: WhoAcks) -> Self {
-        let mut state = SubscriptionState::default();
-        state.unacked.prefetch.requested = prefetch;
-        state.unacked.guard = PoisonGuard::new(acks);
-        state
+    pub(in crate::client::consume) fn new(prefetch: u16, acks: WhoAcks) -> Self {
+        SubscriptionState {
+            phase: Phase::default(),
+            current: None,
+            unacked: Unacked::new(prefetch, acks),
+            answers: Answers::default(),
+            tried_session: None,
+            is_overdue: false,
+        }
     }
 
-    pub(in crate::client) fn phase(&self) -> Phase {
-        self.phase
+    pub(in crate::client::consume) fn handle(&mut self, event: Event<'_>) -> Wake {
+        let Unacked {
+            prefetch, guard, ..
+        } = &mut self.unacked;
+        match event {
+            Event::Phase(trigger) => self.advance(trigger),
+            Event::Prefetch(event) => return prefetch.handle(event),
+
+            Event::DangerInherited => guard.found_danger(),
+            Event::Starting(limit) => guard.starting(limit),
+            Event::Started(replacements) => self.unacked.allow(replacements),
+            Event::Tried(session) => self.tried_session = Some(session),
+            Event::Postponed => self.tried_session = None,
+            Event::FailedInOutage(limit) => {
+                return match limit.holds_one_in_outage(guard.highest_count()) {
+                    true => prefetch.handle(PrefetchEvent::InterruptedInOutage),
+                    false => Wake::Nobody,
+                };
+            }
+
+            Event::UnreadLeft(highest_count, limit) => guard.consumer_ended(highest_count, limit),
+            Event::Interrupted(consumer) => self.unacked.interrupt(consumer),
+            // A stream keeps its position, whose messages show whether it is the same stream.
+            Event::AnswersOutdated => {
+                self.answers = Answers {
+                    is_stream: self.answers.is_stream,
+                    ..Answers::default()
+                };
+            }
+            Event::Forgotten(consumer) => self.unacked.remove(consumer),
+
+            Event::TypeAnswered(queue_type) => self.answers.queue_type = queue_type,
+            Event::StreamAnswered(is_stream) => self.answers.is_stream = is_stream,
+            Event::SingleActiveAnswered => self.answers.single_active = Fact::Yes,
+            Event::SuspectCleared => {
+                guard.found_no_danger();
+                self.advance(Trigger::Checked);
+            }
+            Event::ProbationDue(now) => guard.handle_timeout(now),
+
+            Event::StopAnnounced => {
+                self.advance(Trigger::Stop(Cause::Asked));
+                return Wake::Nobody;
+            }
+            Event::StopOverdue => self.is_overdue = true,
+        }
+        Wake::Everybody
     }
 
-    pub(in crate::client) fn has_stopped(&self) -> bool {
-        self.phase.cause().is_some()
+    /// Each caller has one kind of event, so the match costs a message nothing.
+    #[inline(always)]
+    pub(in crate::client::consume) fn handle_delivery(
+        &mut self,
+        consumer: ConsumerKey,
+        event: DeliveryEvent<'_>,
+    ) -> Wake {
+        let guard = &mut self.unacked.guard;
+        match event {
+            DeliveryEvent::NoneYet => return self.found_nothing(consumer),
+            DeliveryEvent::NoneLeft => {
+                self.unacked.release(consumer);
+                if self.current == Some(consumer) {
+                    self.advance(Trigger::ReadOut);
+                }
+            }
+            DeliveryEvent::Released => return self.release(consumer),
+            DeliveryEvent::Settled(handled) => return self.settled(consumer, handled),
+
+            DeliveryEvent::Fresh if guard.prefetch().is_none() => return Wake::Nobody,
+            DeliveryEvent::Fresh => guard.delivered_fresh(),
+            DeliveryEvent::RedeliveryAcked {
+                tag,
+                held_for,
+                count,
+                limit,
+            } if self.current == Some(consumer) => {
+                guard.acked(tag, held_for, count, limit);
+                guard.released(tag);
+                // A reader that waits for a delivery may now ask for a higher prefetch.
+                return Wake::Reader;
+            }
+            DeliveryEvent::RedeliveryAcked { tag, .. } | DeliveryEvent::RedeliveryOver(tag) => {
+                guard.released(tag);
+                return Wake::Nobody;
+            }
+            DeliveryEvent::Survived(tag) => guard.released(tag),
+            DeliveryEvent::CountedRequeue => {
+                guard.requeued_as_failed();
+                return Wake::Nobody;
+            }
+
+            DeliveryEvent::TooLarge(count) => self.unacked.count_too_large(consumer, count),
+            DeliveryEvent::Uncopied(count) => self.unacked.count_uncopied(consumer, count),
+            DeliveryEvent::OutgrewStream => {
+                self.answers.is_stream = self.answers.is_stream.or(Fact::No);
+            }
+            DeliveryEvent::AwaitsSuccessor => self.unacked.put_back += 1,
+            DeliveryEvent::AwaitedSuccessor => self.unacked.put_back -= 1,
+        }
+        Wake::Everybody
     }
 
-    pub(in crate::client) fn current(&self) -> Option<ConsumerKey> {
-        self.current
+    // ----- events with an answer -----
+
+    /// The broker has started a consumer with this prefetch limit.
+    pub(in crate::client::consume) fn add_consumer(&mut self, prefetch: u16) -> NewConsumer {
+        NewConsumer {
+            key: self.unacked.add(prefetch),
+            is_guarded: self.unacked.guard.prefetch().is_some(),
+            is_for_outage: self.unacked.prefetch.outage() == Outage::Interrupted,
+        }
     }
 
-    /// Whether the application reads from this consumer, and no change has begun.
-    pub(in crate::client) fn is_active(&self, consumer: ConsumerKey) -> bool {
-        self.phase == Active && self.current == Some(consumer)
+    /// The reader wants a delivery. If it may take one, that counts as held from now on.
+    #[inline]
+    pub(in crate::client::consume) fn hold(&mut self) -> bool {
+        self.phase.hands_out() && self.current.is_some_and(|key| self.unacked.hold(key))
     }
 
-    pub(in crate::client) fn advance(&mut self, trigger: Trigger) {
+    /// The reader has taken a message that has failed before. After [`Decision::Isolate`] it is no
+    /// longer held, and nothing is handed out until the task has replaced the consumer.
+    pub(in crate::client::consume) fn redelivered(
+        &mut self,
+        consumer: ConsumerKey,
+        message: &Redelivered,
+        limit: &DeliveryLimit,
+        now: Instant,
+    ) -> (Decision, Wake) {
+        let message = Redelivery {
+            tag: message.tag,
+            counts: message.counts,
+            is_guarded: message.is_guarded,
+            can_isolate: message.is_replaceable && self.is_active(consumer),
+            joins_others: self.unacked.held() > 1,
+        };
+        let probation_end = self.probation_end();
+        let decision = self.unacked.guard.redelivered(&message, limit, now);
+
+        if decision == Decision::Isolate {
+            self.advance(Trigger::ChangeDue(Reason::Suspect));
+            self.unacked.release(consumer);
+        } else if self.probation_end() == probation_end {
+            return (decision, Wake::Nobody);
+        }
+        (decision, Wake::Everybody)
+    }
+
+    /// The application is about to send a verdict that would make the consumer deliver again.
+    pub(in crate::client::consume) fn before_refill(
+        &self,
+        consumer: ConsumerKey,
+    ) -> Option<Cancel> {
+        (self.current != Some(consumer)).then_some(Cancel::ForGood)
+    }
+
+    /// The calls of a worker are too slow for its prefetch. Returns `None` if the consumer cannot
+    /// be replaced now.
+    pub(in crate::client::consume) fn calls_are_slow(
+        &mut self,
+        consumer: ConsumerKey,
+        prefetch: u16,
+        reason: Reason,
+    ) -> Option<Cancel> {
+        self.is_active(consumer).then(|| {
+            let _ = self
+                .unacked
+                .prefetch
+                .handle(PrefetchEvent::Requested(prefetch));
+            self.advance(Trigger::ChangeDue(reason));
+            Cancel::KeepingUnread
+        })
+    }
+
+    /// A worker changes the limit of a running consumer. Returns the number of this change.
+    pub(in crate::client::consume) fn add_prefetch(
+        &mut self,
+        consumer: ConsumerKey,
+        deliveries: i16,
+    ) -> u64 {
+        self.unacked.add_extra(consumer, deliveries)
+    }
+
+    /// The application has dropped a delivery. Returns whether the broker still waits for it.
+    pub(in crate::client::consume) fn abandon(&mut self, consumer: ConsumerKey) -> bool {
+        self.unacked.abandon(consumer)
+    }
+
+    /// The channel of a consumer has closed. Returns how many abandoned deliveries it had.
+    pub(in crate::client::consume) fn channel_closed(&mut self, consumer: ConsumerKey) -> u64 {
+        self.unacked.close(consumer)
+    }
+
+    // ----- what they share -----
+
+    fn advance(&mut self, trigger: Trigger) {
         self.phase = self.phase.next(trigger);
         if let Trigger::Accepted(_) = trigger {
             self.unacked.guard.consumer_started();
         }
         self.current = match (self.phase, trigger) {
-            (Checking, Trigger::Accepted(consumer)) => Some(consumer),
-            (Checking | Waiting | Replacing(_), _) => self.current,
+            (Phase::Checking, Trigger::Accepted(consumer)) => Some(consumer),
+            (Phase::Checking | Phase::Waiting | Phase::Replacing(_), _) => self.current,
             (phase, _) => self.current.filter(|_| phase.hands_out()),
         };
     }
 
-    /// Whether the owner has to replace the current consumer.
-    pub(in crate::client) fn needs_successor(&self) -> bool {
-        let is_full = |key: ConsumerKey| self.unacked.is_full_of_oversized(key);
-        self.unacked.limit() != self.unacked.prefetch.applied || self.current.is_some_and(is_full)
-    }
-
-    /// Lets the reader go on after the broker has shown that a suspect is none.
-    pub(in crate::client) fn clear_suspect(&mut self) {
-        self.unacked.guard.found_no_danger();
-        self.advance(Trigger::Checked);
-    }
-
-    /// Whether a batch of `size` messages may not fill until the application settles what it holds.
-    /// Oversized messages can take the room, and a new consumer may need the channel of an old one.
-    pub(in crate::client) fn starves_batch(&self, size: u64) -> bool {
-        let is_full = |key: ConsumerKey| {
-            let held = self.unacked.held_of(key);
-            let room = self.unacked.room(key);
-            room.is_some_and(|room| room < size && room <= held)
-        };
-        match self.phase {
-            Active => !self.needs_successor() && self.current.is_some_and(is_full),
-            phase => phase == Resuming,
-        }
-    }
-
-    /// Counts one more delivery of the current consumer as held, if the application may take one.
     #[inline]
-    pub(in crate::client) fn hold(&mut self) -> bool {
-        self.phase.hands_out() && self.current.is_some_and(|key| self.unacked.hold(key))
-    }
-
-    /// Undoes [`hold`](Self::hold).
-    #[inline]
-    pub(in crate::client) fn release(&mut self, consumer: ConsumerKey) -> Wake {
-        let is_awaited: bool = self.unacked.release(consumer);
+    fn release(&mut self, consumer: ConsumerKey) -> Wake {
+        let is_awaited = self.unacked.release(consumer);
         match (self.is_drained(consumer), is_awaited) {
             (true, _) => Wake::Everybody,
             (false, true) => Wake::Reader,
@@ -236,39 +279,26 @@ impl SubscriptionState {
         }
     }
 
-    /// Undoes [`hold`](Self::hold), because the application has settled the delivery.
     #[inline]
-    pub(in crate::client) fn settled(&mut self, consumer: ConsumerKey, is_handled: bool) -> Wake {
+    fn settled(&mut self, consumer: ConsumerKey, handled: Option<Handled>) -> Wake {
+        if handled == Some(Handled::Acked) {
+            self.unacked.count_ack(consumer);
+        }
         let wake = self.release(consumer);
-        let ends_outage = is_handled && self.unacked.prefetch.end_outage();
-        let ends_isolation = self.phase == Changing && self.unacked.held_of(consumer) == 0;
+        let ends_outage = handled.is_some() && self.unacked.prefetch.end_outage();
+        let ends_isolation = self.phase == Phase::Changing && self.held_of(consumer) == 0;
         match ends_outage || ends_isolation {
             true => Wake::Everybody,
             false => wake,
         }
     }
 
-    /// Undoes [`hold`](Self::hold), because the consumer has no delivery now.
-    pub(in crate::client) fn found_nothing(&mut self, consumer: ConsumerKey) -> Wake {
-        let wake: Wake = self.release(consumer);
-        match self.phase == Active && self.unacked.ask_for_more(consumer) {
+    fn found_nothing(&mut self, consumer: ConsumerKey) -> Wake {
+        let wake = self.release(consumer);
+        match self.phase == Phase::Active && self.unacked.ask_for_more(consumer) {
             true => Wake::Everybody,
             false => wake,
         }
-    }
-
-    /// Undoes [`hold`](Self::hold), because the consumer will never have another delivery.
-    pub(in crate::client) fn found_the_end(&mut self, consumer: ConsumerKey) {
-        self.unacked.release(consumer);
-        if self.current == Some(consumer) {
-            self.advance(Trigger::ReadOut);
-        }
-    }
-
-    /// Whether the application holds no delivery of this consumer, and will get none.
-    #[inline]
-    pub(in crate::client) fn is_drained(&self, consumer: ConsumerKey) -> bool {
-        self.current != Some(consumer) && self.unacked.held_of(consumer) == 0
     }
 }
 
@@ -278,36 +308,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn triggers_that_cross_lead_to_the_same_phase() {
-        let rows = [
-            (Active, [ConsumerEnded, ReadOut], Resuming),
-            (Changing, [ConsumerEnded, ReadOut], Resuming),
-            (
-                Checking,
-                [Checked, Stop(Cause::Asked)],
-                Stopping(Cause::Asked),
-            ),
-            (
-                Active,
-                [Stop(Cause::Failed), Stop(Cause::Asked)],
-                Stopping(Cause::Failed),
-            ),
-            (
-                Stopping(Cause::Failed),
-                [Closed, Stop(Cause::Dropped)],
-                Ended(Cause::Dropped),
-            ),
-        ];
-        for (from, [one, other], to) in rows {
-            assert_eq!(from.next(one).next(other), to, "{from:?}");
-            assert_eq!(from.next(other).next(one), to, "{from:?}");
-        }
-    }
-
-    #[test]
     fn a_subscription_that_is_stopped_while_it_starts_hands_out_nothing() {
         let mut state = SubscriptionState::new(1, WhoAcks::Plain);
-        let consumer = state.unacked.add(1);
+        let consumer = state.add_consumer(1).key;
         for trigger in [Stop(Cause::Asked), Accepted(consumer), Checked] {
             state.advance(trigger);
             assert!(!state.hold());

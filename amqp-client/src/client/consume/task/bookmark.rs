@@ -15,7 +15,7 @@ use crate::api::{Consume, Consumer};
 use crate::client::broker_errors::ErrorClass;
 use crate::client::consume::client_context::ClientContext;
 use crate::client::consume::shared_state::{Inlet, SharedState, Source};
-use crate::client::consume::state::{PrefetchEvent, Trigger};
+use crate::client::consume::state::{Event, PrefetchEvent, SubscriptionState, Trigger};
 use crate::client::consume::stream::{Mark, Start, Track};
 use crate::client::event::ClientEvent;
 use crate::client::session::pool::Pool;
@@ -87,9 +87,9 @@ impl Bookmark {
         }
         let track = Track::default();
         let inlet: Inlet = open::open(client, pool, &first, shared.acks).await?;
-        shared.note(PrefetchEvent::Applied(first.prefetch));
+        shared.handle(PrefetchEvent::Applied(first.prefetch));
         let source = Source::new(shared, inlet, track.clone());
-        shared.change(|state| state.answers.is_stream = is_stream);
+        shared.handle(Event::StreamAnswered(is_stream));
         let bookmark = Bookmark {
             start: start.unwrap_or(Start::At(StreamOffset::First)),
             since,
@@ -118,12 +118,11 @@ impl Bookmark {
     }
 
     fn is_stream(&self) -> Fact {
-        self.shared.read(|state| state.answers.is_stream)
+        self.shared.read(SubscriptionState::is_stream)
     }
 
     fn set_type(&self, is_stream: Fact) {
-        self.shared
-            .change(|state| state.answers.is_stream = is_stream);
+        self.shared.handle(Event::StreamAnswered(is_stream));
     }
 
     /// Asks the broker whether the queue is a stream, without waiting for a delivery.
@@ -162,7 +161,7 @@ impl Bookmark {
             }
             Some(_) | None => self.open(&consume).await?,
         };
-        self.shared.note(PrefetchEvent::Applied(prefetch));
+        self.shared.handle(PrefetchEvent::Applied(prefetch));
         Ok(Source::new(&self.shared, inlet, self.track.clone()))
     }
 
@@ -296,7 +295,7 @@ impl Bookmark {
             if self.anchor.is_some() && oldest.offset <= offset {
                 let queue = OneLine(self.shared.queue());
                 tracing::warn!(%queue, offset, "waiting for an offset that the stream does not have");
-                self.shared.advance(Trigger::OffsetMissing);
+                self.shared.handle(Trigger::OffsetMissing);
             }
             break;
         }

@@ -15,23 +15,18 @@ use amqp_codec::{ReplyCode, ShortStr};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::save;
+use super::{cancel, save};
 use crate::client::consume::client_context::ClientContext;
 use crate::client::consume::got::Stage;
 use crate::client::consume::shared_state::{SharedState, Source};
-use crate::client::consume::state::Phase::{Ended, Released};
 use crate::client::consume::state::{
-    Cause, Occasion, RequeueOrCopy, Returning, SubscriptionState, Trigger, Unacked, WhoAcks,
+    Cancel, Cause, Event, Occasion, RequeueOrCopy, Returning, SubscriptionState, Trigger, WhoAcks,
 };
 use crate::client::topology::facts::{Fact, QueueFacts};
 
 /// How long an ending consumer waits for the application, and keeps unread messages from others.
 /// Nothing tells when the application will settle what it holds, and it can still do so afterwards.
 const TIME_TO_SETTLE: Duration = Duration::from_secs(1);
-
-/// How long a queue with a backlog gets to fill the prefetch limit. The broker does not say that it has no more to
-/// send. If the time is too short, the cancel can cross deliveries or change their order.
-const REFILL_TIME: Duration = Duration::from_millis(500);
 
 /// Ends the last consumer of a subscription that has stopped. `facts` are those of its queue.
 pub(in crate::client::consume) async fn end(
@@ -40,7 +35,7 @@ pub(in crate::client::consume) async fn end(
     source: &Source,
     facts: QueueFacts,
 ) {
-    let was_dropped = shared.phase().cause() == Some(Cause::Dropped);
+    let was_dropped = shared.read(SubscriptionState::cause) == Some(Cause::Dropped);
     let known = shared.facts(facts);
     let consumer = &source.consumer;
     let patience = async {
@@ -76,10 +71,10 @@ pub(in crate::client::consume) async fn end(
     }
     release(client, source, facts).await;
     tell_guard(source, facts);
-    if shared.read(|state| state.unacked.guard.has_found_danger()) {
+    if shared.read(SubscriptionState::has_found_danger) {
         client.subscriptions.note_near_limit(shared.queue());
     }
-    shared.advance(Trigger::Released);
+    shared.handle(Trigger::Released);
     close(client, source, facts).await;
 }
 
@@ -91,37 +86,9 @@ pub(in crate::client::consume) fn tell_guard(source: &Source, facts: QueueFacts)
         .highest_count
         .filter(|_| source.needs_acks());
     let limit = source.limit(facts);
-    let shared = &source.shared;
-    shared.change(|state| state.unacked.guard.consumer_ended(highest_count, &limit));
-}
-
-/// Cancels a consumer at a moment when its prefetch limit is full, because a delivery that crosses
-/// the cancel loses its place, and can count as failed. Gives up if the queue has too few messages
-/// for that. Nobody may read meanwhile.
-pub(in crate::client::consume) async fn cancel_when_full(
-    source: &Source,
-    successor: Option<&Source>,
-) {
-    loop {
-        let before = source.ask(Unacked::held_of);
-        let cancel = source
-            .consumer
-            .cancel_when_unsettled(unsettled_when_full(source, successor));
-        // Each settlement fetches another delivery, which gets the whole time too.
-        if timeout(REFILL_TIME, cancel).await.is_ok() || source.ask(Unacked::held_of) == before {
-            return;
-        }
-    }
-}
-
-/// How many unsettled deliveries on its channel prove that a consumer's limit is full.
-fn unsettled_when_full(source: &Source, successor: Option<&Source>) -> usize {
-    let limit = |source: &Source| usize::from(source.consume.prefetch);
-    if source.committer.is_none() {
-        return limit(source);
-    }
-    let earlier = source.ask(Unacked::held_of_others);
-    earlier as usize + limit(source) + successor.map_or(0, limit)
+    source
+        .shared
+        .handle(Event::UnreadLeft(highest_count, &limit));
 }
 
 /// Ends a source without waiting in step 2. Held deliveries stay valid for as long as the broker allows.
@@ -151,14 +118,14 @@ pub(in crate::client::consume) async fn retire(
     if source.committer.is_none() {
         // Where a requeue counts, the unread deliveries are better handled.
         if source.broker.counts_requeues && !source.situation(facts).may_lose_crossing_delivery() {
-            source.shared.advance(Trigger::ConsumerEnded);
-            source.consumer.cancel_once();
+            source.shared.handle(Trigger::ConsumerEnded);
+            cancel::now(source, Cancel::KeepingUnread);
         } else {
-            source.shared.advance(Trigger::Interrupted);
+            source.shared.handle(Trigger::Interrupted);
         }
         let _ = timeout(TIME_TO_SETTLE, source.drained()).await;
     }
-    source.shared.advance(Trigger::Interrupted);
+    source.shared.handle(Trigger::Interrupted);
     release(client, source, facts).await;
     let _ = source.channel.flush().await;
 }
@@ -183,19 +150,18 @@ pub(in crate::client::consume) async fn delay_close(
     tokio::select! {
         biased;
         () = &mut task => return,
-        () = shared.wait_for(|state| state.is_overdue) => drop(open),
+        () = shared.wait_for(SubscriptionState::is_overdue) => drop(open),
     }
     task.await;
 }
 
 /// Keeps the messages that are too large from coming again, for as long as the subscription consumes.
 async fn keep_too_large(source: &Source) {
-    let is_released = |state: &SubscriptionState| matches!(state.phase(), Released(_) | Ended(_));
-    if source.ask(Unacked::may_keep_channel) {
+    if source.ask(SubscriptionState::may_keep_channel) {
         tokio::select! {
             biased;
             _ = source.channel.closed() => {}
-            () = source.shared.wait_for(is_released) => {}
+            () = source.shared.wait_for(SubscriptionState::is_released) => {}
         }
     }
 }
@@ -208,9 +174,7 @@ pub(in crate::client::consume) async fn wait_for_dropped(
 ) {
     let released = async {
         for shared in client.subscriptions.dropped(queue) {
-            shared
-                .wait_for(|state| matches!(state.phase(), Released(_) | Ended(_)))
-                .await;
+            shared.wait_for(SubscriptionState::is_released).await;
         }
         for got in client.subscriptions.saving(queue) {
             got.wait_for(|stage| *stage == Stage::Over).await;
@@ -223,7 +187,7 @@ pub(in crate::client::consume) async fn wait_for_dropped(
 /// Steps 3 and 4. After a timeout the next step follows, because the broker requeues whatever stays unsettled.
 async fn release(client: &ClientContext, source: &Source, facts: QueueFacts) {
     let consumer = &source.consumer;
-    let is_drained = source.shared.read(|state| state.is_drained(source.key));
+    let is_drained = source.ask(SubscriptionState::is_drained);
     if is_drained && hands_over_by_closing(source, facts).await {
         let _ = source
             .channel
@@ -231,9 +195,9 @@ async fn release(client: &ClientContext, source: &Source, facts: QueueFacts) {
             .await;
     } else {
         if source.needs_acks() && source.situation(facts).may_lose_crossing_delivery() {
-            cancel_when_full(source, None).await;
+            cancel::when_full(source, None).await;
         }
-        consumer.stop();
+        cancel::now(source, Cancel::ForGood);
         let ended = timeout(client.options.call_deadline(), consumer.ended()).await;
         if ended.is_err() && !source.needs_acks() {
             // The broker goes on delivering until it reads the cancel.
@@ -262,7 +226,10 @@ pub(in crate::client::consume) async fn commit_requeues(client: &ClientContext, 
 /// A full prefetch limit proves that all acks are in effect.
 async fn hands_over_by_closing(source: &Source, facts: QueueFacts) -> bool {
     let consumer = &source.consumer;
-    let Some(room) = source.ask(Unacked::room).filter(|_| source.needs_acks()) else {
+    let Some(room) = source
+        .ask(SubscriptionState::room)
+        .filter(|_| source.needs_acks())
+    else {
         return false;
     };
     let limit = source.limit(facts);
@@ -272,7 +239,7 @@ async fn hands_over_by_closing(source: &Source, facts: QueueFacts) -> bool {
     };
     closes(0)
         && matches!(
-            timeout(REFILL_TIME, consumer.wait_for_unread(room as usize)).await,
+            timeout(cancel::REFILL_TIME, consumer.wait_for_unread(room as usize)).await,
             Ok(Ok(()))
         )
         && closes(consumer.unread().highest_count.unwrap_or(0))
@@ -301,7 +268,7 @@ async fn close(client: &ClientContext, source: &Source, facts: QueueFacts) {
     if save::save_waiting(client, source, &limit).await {
         commit_requeues(client, source).await;
     }
-    if let Some(count) = source.ask(Unacked::highest_too_large) {
+    if let Some(count) = source.ask(SubscriptionState::highest_too_large) {
         source.channel.requeue_too_large();
         save::report(client, source, count, &limit);
     }
@@ -318,9 +285,7 @@ async fn close(client: &ClientContext, source: &Source, facts: QueueFacts) {
             false => drop(source.channel.close().await),
         }
     }
-    let abandoned: u64 = source
-        .shared
-        .change(|state| state.unacked.close(source.key));
+    let abandoned = source.channel_closed();
     client.recorder.taken_back(abandoned);
     source.drained().await;
     // A worker has the only copy of a message that the end of the channel took over its limit.

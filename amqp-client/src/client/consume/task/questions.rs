@@ -2,10 +2,10 @@
 
 use tokio::time::timeout;
 
-use super::{Task, open};
+use super::{Task, cancel, open};
 use crate::api::Consume;
 use crate::client::consume::shared_state::Source;
-use crate::client::consume::state::WhoAcks;
+use crate::client::consume::state::{Cancel, Event, SubscriptionState, WhoAcks};
 use crate::client::consume::stream::Track;
 use crate::client::topology::facts::Fact;
 use crate::declare::QueueDeclare;
@@ -15,13 +15,14 @@ impl Task {
     /// Asks for the type of the queue, unless that would add nothing to the facts.
     pub(super) async fn ask_type(&self) {
         let facts = self.shared.facts(self.stated());
-        let is_answered = self.shared.read(|state| state.answers.queue_type.is_some());
+        let is_answered = self
+            .shared
+            .read(|state| state.answers().queue_type.is_some());
         if !is_answered && [facts.counts_deliveries, facts.auto_delete].contains(&Fact::Unknown) {
             let topology = &self.client.topology;
             let answer = topology.ask_queue_type(&self.bookmark.pool, self.shared.queue());
             let queue_type = answer.await.unwrap_or_default().queue_type;
-            self.shared
-                .change(|state| state.answers.queue_type = queue_type);
+            self.shared.handle(Event::TypeAnswered(queue_type));
         }
     }
 
@@ -40,14 +41,11 @@ impl Task {
         }
 
         limit.facts.single_active = Fact::Yes;
-        let count = self
-            .shared
-            .read(|state| state.unacked.guard.isolated_count());
+        let count = self.shared.read(SubscriptionState::isolated_count);
         if limit.is_suspect(count) || !self.is_single_active().await.unwrap_or(false) {
             return false;
         }
-        self.shared
-            .change(|state| state.answers.single_active = Fact::Yes);
+        self.shared.handle(Event::SingleActiveAnswered);
         true
     }
 
@@ -73,7 +71,7 @@ impl Task {
             .queue_declare(QueueDeclare::new(name).passive())
             .await?;
         // The probe must get none of the messages that the isolation requeues.
-        probe.consumer.cancel_once();
+        cancel::now(probe, Cancel::KeepingUnread);
         let _ = timeout(self.client.options.call_deadline(), probe.consumer.ended()).await;
         Ok(self.probe.take_if(|_| found.consumer_count == 1).is_some())
     }

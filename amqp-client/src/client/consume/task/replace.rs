@@ -11,13 +11,13 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::{Task, end, save};
+use super::{Task, cancel, end, save};
 use crate::api::Consumer;
 use crate::client::broker_errors::ErrorClass;
 use crate::client::consume::shared_state::{Interruption, SharedState, Source};
 use crate::client::consume::state::{
-    Bridge, Cancel, Phase, PrefetchEvent, Reason, ReplacementPlan, SubscriptionState, Trigger,
-    Unacked, Unread, replacement_plan,
+    Bridge, Cancel, CancelTime, Event, PrefetchEvent, Reason, ReplacementPlan, Replacements,
+    SubscriptionState, Trigger, Unread, replacement_plan,
 };
 use crate::client::topology::facts::Fact;
 use crate::driver::ConsumerEnd;
@@ -52,9 +52,10 @@ pub(super) async fn due(shared: &SharedState, not_before: Option<Instant>) {
 /// Waits until the reader has stopped for a replacement.
 pub(super) async fn demanded(shared: &SharedState) -> Reason {
     loop {
-        let is_demanded = |state: &SubscriptionState| matches!(state.phase(), Phase::Replacing(_));
-        shared.wait_for(is_demanded).await;
-        if let Phase::Replacing(reason) = shared.phase() {
+        shared
+            .wait_for(|state| state.demanded_replacement().is_some())
+            .await;
+        if let Some(reason) = shared.read(SubscriptionState::demanded_replacement) {
             return reason;
         }
     }
@@ -90,7 +91,7 @@ impl Task {
     pub(super) async fn replace(&mut self, reason: Reason, old: &Source) -> Option<Step> {
         if reason == Reason::Suspect {
             if self.clears_suspect(old).await {
-                self.shared.change(SubscriptionState::clear_suspect);
+                self.shared.handle(Event::SuspectCleared);
                 return None;
             }
             // A suspect is a redelivery, and a stream never redelivers.
@@ -102,11 +103,11 @@ impl Task {
             _ => replacement_plan::plan(reason, &old.situation(self.stated())),
         };
         let Some(plan) = plan else {
-            self.shared.advance(Trigger::Checked);
+            self.shared.handle(Trigger::Checked);
             self.next_change = Some(Instant::now() + CHANGE_INTERVAL + self.change_backoff.next());
             return None;
         };
-        if plan.cancel == Cancel::AfterHandOver {
+        if plan.cancel == CancelTime::AfterHandOver {
             return self.take_over_stream(old).await;
         }
 
@@ -119,14 +120,14 @@ impl Task {
             Bridge::Placeholder => placeholder = self.start_placeholder(old),
             Bridge::Successor => {
                 // Nobody may read from the successor before the cancel-ok.
-                self.shared.note(PrefetchEvent::MustNotStall);
+                self.shared.handle(PrefetchEvent::MustNotStall);
                 self.start_successor(old).await.then_some(())?;
             }
         }
-        if let Err(step) = self.cancel(plan, reason, old).await {
+        if let Err(step) = self.cancel_by(plan, reason, old).await {
             return Some(step);
         }
-        self.give_back(plan.unread, old).await;
+        self.clear_unread(plan.unread, old).await;
         if plan.unread == Unread::RequeueBehindSuspect
             && let Err(end) = self.until_suspect_is_over(old).await
         {
@@ -138,27 +139,27 @@ impl Task {
             && old.committer.is_none()
             && !self.bookmark.pool.has_free_channel();
         if self.successor.is_none() && (needs_old_channel || !self.start_successor(old).await) {
-            self.shared.advance(Trigger::ConsumerEnded);
+            self.shared.handle(Trigger::ConsumerEnded);
         }
         drop(placeholder);
         Some(self.finish_change(old).await)
     }
 
     /// Cancels the consumer, and waits for the reply. Fails if no successor can follow.
-    async fn cancel(
+    async fn cancel_by(
         &self,
         plan: ReplacementPlan,
         reason: Reason,
         old: &Source,
     ) -> Result<(), Step> {
-        if plan.cancel == Cancel::WhenFull {
-            self.shared.advance(Trigger::ChangeDue(reason));
-            end::cancel_when_full(old, self.successor.as_deref()).await;
+        if plan.cancel == CancelTime::WhenFull {
+            self.shared.handle(Trigger::ChangeDue(reason));
+            cancel::when_full(old, self.successor.as_deref()).await;
         }
         if matches!(plan.unread, Unread::Read | Unread::RequeueOverflow) {
-            self.shared.advance(Trigger::ChangeBegun);
+            self.shared.handle(Trigger::ChangeBegun);
         }
-        old.consumer.cancel_once();
+        cancel::now(old, Cancel::KeepingUnread);
         if plan.unread == Unread::RequeueOverflow {
             old.consumer.requeue_overflow();
         }
@@ -177,7 +178,7 @@ impl Task {
     }
 
     /// Gives unread messages of the cancelled consumer back, and lets the application read the rest.
-    async fn give_back(&mut self, unread: Unread, old: &Source) {
+    async fn clear_unread(&mut self, unread: Unread, old: &Source) {
         let limit = old.limit(self.stated());
         match unread {
             Unread::Read => return,
@@ -198,14 +199,15 @@ impl Task {
         if let Some(probe) = self.probe.take() {
             end::end_probe(&self.client, &probe, self.facts).await;
         }
-        self.shared.advance(Trigger::ChangeBegun);
+        self.shared.handle(Trigger::ChangeBegun);
     }
 
     /// Waits until the application has settled the suspect, or asks for more. The queue could expire
     /// if it were left without a consumer after that.
     async fn until_suspect_is_over(&self, old: &Source) -> Result<(), ConsumerEnd> {
         // A delivery counts as held before it leaves the buffer.
-        let is_settled = || old.consumer.unread().count == 0 && old.ask(Unacked::held_of) == 0;
+        let is_settled =
+            || old.consumer.unread().count == 0 && old.ask(SubscriptionState::held_of) == 0;
         tokio::select! {
             biased;
             read = self.until_read(old) => read,
@@ -233,15 +235,15 @@ impl Task {
         old.channel.no_wait().consume(consume.prefetch(1)).ok()
     }
 
-    /// Tells the window how many consumers it may replace. For oversized messages, a single active
+    /// Tells the state how many consumers it may replace. For oversized messages, a single active
     /// consumer must not lose the queue to another program while its handlers are running.
     pub(super) fn spare_channels(&self) {
         let channels = MAX_SPARE_CHANNELS.min(self.bookmark.pool.channel_max() / 4);
         let can_change = self.client.can_replace(&self.shared);
-        self.shared.change(|state| {
-            state.unacked.spare_channels = channels;
-            state.unacked.passes_oversized = can_change && self.facts.single_active != Fact::Yes;
-        });
+        self.shared.handle(Event::Started(Replacements {
+            spare_channels: channels,
+            passes_oversized: can_change && self.facts.single_active != Fact::Yes,
+        }));
     }
 
     /// Keeps the next consumer from repeating what has put the messages of this one at risk.
@@ -256,7 +258,7 @@ impl Task {
     /// Gives the next consumers a limit that fits the buffer, if this one has stalled.
     fn limit_after_stall(&self, consumer: &Consumer) {
         if let Some(buffered) = consumer.unread().stalled_at {
-            self.shared.note(PrefetchEvent::Stalled(buffered));
+            self.shared.handle(PrefetchEvent::Stalled(buffered));
         }
     }
 
@@ -309,7 +311,7 @@ impl Task {
                 self.shared.tell_reader(Interruption::Channel(closed));
                 Ok(())
             }
-            () = self.shared.wait_for(|state| state.current() != Some(old.key)) => Ok(()),
+            () = self.shared.wait_for(|state| !state.is_current(old.key)) => Ok(()),
         }
     }
 

@@ -93,10 +93,10 @@ fn unread_messages_go_back_only_if_they_can_afford_it() {
 fn no_delivery_crosses_a_cancel_that_would_drop_it() {
     let consume = Consume::new("q");
     for (limit, count, expected) in [
-        (v4_0(quorum()), 19, Cancel::AtOnce),
-        (v4_0(quorum()), 20, Cancel::WhenFull),
-        (v4_3(quorum()), 20, Cancel::AtOnce),
-        (v4_3(quorum()), 21, Cancel::WhenFull),
+        (v4_0(quorum()), 19, CancelTime::AtOnce),
+        (v4_0(quorum()), 20, CancelTime::WhenFull),
+        (v4_3(quorum()), 20, CancelTime::AtOnce),
+        (v4_3(quorum()), 21, CancelTime::WhenFull),
     ] {
         let cancel = plan_for(Prefetch, limit, &consume, count).map(|plan| plan.cancel);
         assert_eq!(cancel, Some(expected), "{count}");
