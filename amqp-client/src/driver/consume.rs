@@ -137,7 +137,7 @@ impl ChannelCore {
         self.shared().read(State::why_unconfirmed)
     }
 
-    pub(crate) fn give_back(&self, consumer: ConsumerId) {
-        self.shared().with(|state| state.give_back(consumer));
+    pub(crate) fn requeue_unread(&self, consumer: ConsumerId) {
+        self.shared().with(|state| state.requeue_unread(consumer));
     }
 }

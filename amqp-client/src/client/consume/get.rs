@@ -14,7 +14,7 @@ use super::delivery::{Delivery, Received, ReceivedBy};
 use super::got::{Got, Stage};
 use super::shared_state::Unsaved;
 use super::state::{DeliveryLimit, Occasion};
-use super::task::{end, save};
+use super::task::{end, give_back};
 use crate::api::{Acker, Channel, Consume};
 use crate::client::session::pool::{GetCall, GetChannel, Pool};
 use crate::client::topology::facts::Fact;
@@ -106,7 +106,7 @@ fn hold_until_settled(
             // queue for ever.
             let messages = VecDeque::from_iter(unsaved);
             let otherwise = Acker::requeue_as_failed;
-            save::or_else(&client, &got.queue, messages, &limit, otherwise).await;
+            give_back::save_or_else(&client, &got.queue, messages, &limit, otherwise).await;
             got.enter(Stage::Over);
         }
         drop(share);

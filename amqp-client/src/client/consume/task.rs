@@ -5,12 +5,12 @@ mod bookmark;
 pub(super) mod cancel;
 pub(super) mod end;
 mod exclusive_ignored;
+pub(super) mod give_back;
 mod open;
 mod peek;
 mod questions;
 mod replace;
-pub(super) mod save;
-pub(in crate::client) mod temporary_exchange;
+pub(in crate::client) mod save;
 
 use std::convert::Infallible;
 use std::sync::Arc;

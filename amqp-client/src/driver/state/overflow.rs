@@ -106,7 +106,7 @@ impl State {
                     view.forget_consumer(consumer);
                 }
             }
-            WhenFull::Empty if slot.buffer.needs_acks() => self.give_back(consumer),
+            WhenFull::Empty if slot.buffer.needs_acks() => self.requeue_unread(consumer),
             WhenFull::Empty => slot.buffer.discard_queued(),
         }
     }

@@ -9,7 +9,7 @@ use crate::proto::ConsumerId;
 impl State {
     /// Empties the buffer of a consumer with acks, and requeues its deliveries if the channel is still open. Without
     /// acks the buffer has the only copy of each message, so it stays.
-    pub(in crate::driver) fn give_back(&mut self, consumer: ConsumerId) {
+    pub(in crate::driver) fn requeue_unread(&mut self, consumer: ConsumerId) {
         let slot = self.consumers.get_mut(&consumer);
         let Some(slot) = slot.filter(|slot| slot.buffer.needs_acks()) else {
             return;
@@ -29,7 +29,7 @@ impl State {
             && let Some(slot) = self.consumers.get(&consumer)
         {
             slot.buffer.revoke();
-            self.give_back(consumer);
+            self.requeue_unread(consumer);
         }
     }
 
@@ -40,7 +40,7 @@ impl State {
             slot.buffer.revoke();
         }
         if (closed.initiator, closed.code) == (Initiator::Server, ReplyCode::PRECONDITION_FAILED) {
-            self.give_back(consumer);
+            self.requeue_unread(consumer);
         }
     }
 
@@ -53,7 +53,7 @@ impl State {
         for consumer in self.channels[slot].consumers.clone() {
             let found = self.consumers.get(&consumer);
             if found.is_some_and(|consumer| consumer.buffer.needs_acks()) {
-                self.cancel_and_give_back(slot, consumer);
+                self.cancel_and_requeue(slot, consumer);
             }
         }
         if let Ok(mut view) = self.conn.channel(self.channels[slot].id) {
@@ -77,15 +77,15 @@ impl State {
             && let Some(channel) = self.channels.get_mut(slot)
         {
             channel.consumers.remove(&consumer);
-            self.cancel_and_give_back(slot, consumer);
+            self.cancel_and_requeue(slot, consumer);
         }
         self.forget_consumer(consumer);
     }
 
-    fn cancel_and_give_back(&mut self, slot: usize, consumer: ConsumerId) {
+    fn cancel_and_requeue(&mut self, slot: usize, consumer: ConsumerId) {
         if let Ok(mut view) = self.conn.channel(self.channels[slot].id) {
             view.forget_consumer(consumer);
         }
-        self.give_back(consumer);
+        self.requeue_unread(consumer);
     }
 }

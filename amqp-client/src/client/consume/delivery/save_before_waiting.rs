@@ -8,7 +8,7 @@ use super::progress::Verdict;
 use super::received::Received;
 use crate::client::consume::shared_state::Unsaved;
 use crate::client::consume::state::Occasion;
-use crate::client::consume::task::save::{self, Saving};
+use crate::client::consume::task::save::own_channel::{self, Saving};
 
 /// The save of a message that still has no copy.
 pub(in crate::client) struct FailedSave<'a> {
@@ -45,7 +45,7 @@ impl Delivery {
         let queue = received.queue();
         let mut unsaved = VecDeque::from([Unsaved::new(&received.message, queue)]);
         let limit = received.limit();
-        let saving = save::save_silently(&received.client, queue, &mut unsaved, &limit);
+        let saving = own_channel::save_silently(&received.client, queue, &mut unsaved, &limit);
         let saving = saving.await;
         if unsaved.is_empty() {
             self.settle_by(Verdict::Requeue, |_| true);

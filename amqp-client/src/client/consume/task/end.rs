@@ -15,7 +15,7 @@ use amqp_codec::{ReplyCode, ShortStr};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::{cancel, save};
+use super::{cancel, give_back};
 use crate::client::consume::client_context::ClientContext;
 use crate::client::consume::got::Stage;
 use crate::client::consume::shared_state::{SharedState, Source};
@@ -203,7 +203,7 @@ async fn release(client: &ClientContext, source: &Source, facts: QueueFacts) {
             // The broker goes on delivering until it reads the cancel.
             client.report_loss(source.queue(), None);
         }
-        save::unread(client, source, &source.limit(facts)).await;
+        give_back::unread(client, source, &source.limit(facts)).await;
         commit_requeues(client, source).await;
     }
     report_unread(client, source, facts);
@@ -250,7 +250,7 @@ fn report_unread(client: &ClientContext, source: &Source, facts: QueueFacts) {
     match unread.highest_count {
         _ if source.shared.is_stream() => {}
         Some(count) if source.needs_acks() => {
-            save::report(client, source, count, &source.limit(facts))
+            give_back::report(client, source, count, &source.limit(facts))
         }
         _ if unread.count > 0 => client.report_loss(source.queue(), Some(unread.count as u64)),
         _ => {}
@@ -265,12 +265,12 @@ async fn close(client: &ClientContext, source: &Source, facts: QueueFacts) {
         () = source.drained() => {}
     }
     let limit = source.limit(facts);
-    if save::save_waiting(client, source, &limit).await {
+    if give_back::save_waiting(client, source, &limit).await {
         commit_requeues(client, source).await;
     }
     if let Some(count) = source.ask(SubscriptionState::highest_too_large) {
         source.channel.requeue_too_large();
-        save::report(client, source, count, &limit);
+        give_back::report(client, source, count, &limit);
     }
     let is_last: bool = source
         .committer
@@ -289,5 +289,5 @@ async fn close(client: &ClientContext, source: &Source, facts: QueueFacts) {
     client.recorder.taken_back(abandoned);
     source.drained().await;
     // A worker has the only copy of a message that the end of the channel took over its limit.
-    save::save_waiting(client, source, &limit).await;
+    give_back::save_waiting(client, source, &limit).await;
 }

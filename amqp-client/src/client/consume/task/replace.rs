@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::{Task, cancel, end, save};
+use super::{Task, cancel, end, give_back};
 use crate::api::Consumer;
 use crate::client::broker_errors::ErrorClass;
 use crate::client::consume::shared_state::{Interruption, SharedState, Source};
@@ -185,10 +185,10 @@ impl Task {
             Unread::RequeueOverflow => {}
             Unread::Requeue => {
                 drop(self.shared.requeuing.lock().await);
-                save::unread(&self.client, old, &limit).await;
+                give_back::unread(&self.client, old, &limit).await;
             }
             Unread::RequeueBehindSuspect => {
-                save::behind_suspect(&self.client, old, &limit).await;
+                give_back::behind_suspect(&self.client, old, &limit).await;
             }
         }
         // Neither the successor nor a crash may overtake the requeues.

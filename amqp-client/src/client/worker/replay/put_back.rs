@@ -9,14 +9,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use amqp_codec::{ShortStr, Value};
-use tokio::time::timeout;
 
 use super::ROUND_BYTES;
 use crate::api::{self, Acker};
 use crate::client::consume::client_context::ClientContext;
 use crate::client::consume::saved_copy::SavedCopy;
 use crate::client::consume::state::{DeliveryLimit, Occasion};
-use crate::client::consume::task::temporary_exchange::TemporaryExchange;
+use crate::client::consume::task::save::{Copies, Save};
 use crate::client::publish::failure::{FailureReason, PublishFailure};
 use crate::client::publish::publisher::Publisher;
 use crate::client::worker::retries::headers::COPIED_BY;
@@ -28,15 +27,6 @@ const COPY_DEADLINE: Duration = Duration::from_secs(5);
 const COPY_ATTEMPTS: u32 = 2;
 /// The most messages that wait for room.
 const REFUSED_MAX: usize = 4096;
-
-/// How the copies reach their queue.
-enum Route {
-    /// No copy has needed its routing keys yet.
-    Undecided,
-    Through(TemporaryExchange),
-    /// The temporary exchange has failed, and a copy without its keys is better than none.
-    ByName,
-}
 
 /// The messages that stay as they are because no copy of them can be made.
 #[derive(Default)]
@@ -63,7 +53,7 @@ impl Uncopyable {
 /// Belongs to one channel.
 pub(super) struct PutBack<'a> {
     client: &'a ClientContext,
-    route: Route,
+    save: Save<'a>,
     publisher: Publisher,
     queue: ShortStr<'static>,
     limit: DeliveryLimit,
@@ -91,7 +81,7 @@ impl<'a> PutBack<'a> {
     ) -> Self {
         PutBack {
             client,
-            route: Route::Undecided,
+            save: Save::new(client, queue.clone(), limit, COPY_DEADLINE),
             publisher: publisher.deadline(COPY_DEADLINE).attempts(COPY_ATTEMPTS),
             queue,
             limit,
@@ -149,9 +139,7 @@ impl<'a> PutBack<'a> {
 
     /// Waits until the temporary exchange is deleted.
     pub(super) async fn close(self) {
-        if let Route::Through(exchange) = self.route {
-            exchange.close().await;
-        }
+        self.save.close().await;
     }
 
     fn is_crowded(&self) -> bool {
@@ -161,69 +149,31 @@ impl<'a> PutBack<'a> {
 
     async fn copy(&mut self) -> Result<(), PublishFailure> {
         let with_copy = |original: api::Delivery| (SavedCopy::of(&original, &self.queue), original);
-        let mut messages = Vec::from_iter(self.uncopied.drain(..).map(with_copy));
-        let copies = messages.iter().map(|(copy, _)| copy);
-        if matches!(self.route, Route::Undecided)
-            && TemporaryExchange::is_needed(copies, &self.limit)
-        {
-            self.route = match timeout(
-                COPY_DEADLINE,
-                TemporaryExchange::open(self.client, &self.queue),
-            )
-            .await
-            {
-                Ok(Ok(exchange)) => Route::Through(exchange),
-                Ok(Err(_)) | Err(_) => Route::ByName,
-            };
-        }
+        let mut round = CopyRound {
+            publisher: &self.publisher,
+            replay: self.replay,
+            unsent: Vec::from_iter(self.uncopied.drain(..).map(with_copy)),
+            copied: 0,
+            refused: &mut self.uncopied,
+            invalid: Vec::new(),
+        };
+        let result = self.save.run(&mut round).await;
 
-        let mut result = self.publish(&mut messages).await;
-        if result.is_err() && matches!(self.route, Route::Through(_)) {
-            self.route = Route::ByName;
-            result = self.publish(&mut messages).await;
+        let CopyRound {
+            unsent,
+            copied,
+            invalid,
+            ..
+        } = round;
+        self.copied += copied;
+        for (original, failure) in invalid {
+            self.uncopyable.note(&original, failure);
+            self.hold_without_copy(original);
         }
-        for (_, original) in messages {
+        for (_, original) in unsent {
             self.hold_without_copy(original);
         }
         self.refused = self.uncopied.len();
-        result
-    }
-
-    /// Leaves those in `messages` whose copy the broker has neither confirmed nor refused.
-    async fn publish(
-        &mut self,
-        messages: &mut Vec<(SavedCopy, api::Delivery)>,
-    ) -> Result<(), PublishFailure> {
-        let exchange = match &self.route {
-            Route::Through(exchange) => Some(exchange.name()),
-            Route::Undecided | Route::ByName => None,
-        };
-        let mut batch = self.publisher.batch();
-        for (copy, _) in &*messages {
-            let copy = copy.through(exchange);
-            let message = copy.message.header(COPIED_BY, self.replay);
-            batch.add(copy.exchange, copy.routing_key, message);
-        }
-
-        let mut result = Ok(());
-        let outcomes = batch.finish().await;
-        for ((copy, original), outcome) in std::mem::take(messages).into_iter().zip(outcomes) {
-            match outcome {
-                // If the ack fails, the channel has ended, and the queue has both.
-                Ok(_) => self.copied += u64::from(original.ack().is_ok()),
-                Err(failure) if matches!(failure.reason, FailureReason::Rejected) => {
-                    self.uncopied.push(original);
-                }
-                Err(failure) if failure.reason.is_due_to_message() => {
-                    self.uncopyable.note(&original, failure);
-                    self.hold_without_copy(original);
-                }
-                Err(failure) => {
-                    messages.push((copy, original));
-                    result = result.and(Err(failure));
-                }
-            }
-        }
         result
     }
 
@@ -251,6 +201,61 @@ impl<'a> PutBack<'a> {
             .into_iter()
             .chain([acker])
             .max_by_key(number);
+    }
+}
+
+/// The copies of one attempt, by their outcomes.
+struct CopyRound<'a> {
+    publisher: &'a Publisher,
+    replay: i32,
+    /// The broker has neither confirmed nor refused these.
+    unsent: Vec<(SavedCopy, api::Delivery)>,
+    copied: u64,
+    /// The queue is full.
+    refused: &'a mut Vec<api::Delivery>,
+    /// No copy of these can be made.
+    invalid: Vec<(api::Delivery, PublishFailure)>,
+}
+
+impl Copies for CopyRound<'_> {
+    type Error = PublishFailure;
+
+    fn unsent(&self) -> impl Iterator<Item = &SavedCopy> {
+        self.unsent.iter().map(|(copy, _)| copy)
+    }
+
+    async fn publish(
+        &mut self,
+        exchange: Option<&ShortStr<'static>>,
+    ) -> Result<(), PublishFailure> {
+        let mut batch = self.publisher.batch();
+        for copy in self.unsent() {
+            let copy = copy.through(exchange);
+            let message = copy.message.header(COPIED_BY, self.replay);
+            batch.add(copy.exchange, copy.routing_key, message);
+        }
+
+        let mut result = Ok(());
+        let outcomes = batch.finish().await;
+        for ((copy, original), outcome) in
+            std::mem::take(&mut self.unsent).into_iter().zip(outcomes)
+        {
+            match outcome {
+                // If the ack fails, the channel has ended, and the queue has both.
+                Ok(_) => self.copied += u64::from(original.ack().is_ok()),
+                Err(failure) if matches!(failure.reason, FailureReason::Rejected) => {
+                    self.refused.push(original);
+                }
+                Err(failure) if failure.reason.is_due_to_message() => {
+                    self.invalid.push((original, failure));
+                }
+                Err(failure) => {
+                    self.unsent.push((copy, original));
+                    result = result.and(Err(failure));
+                }
+            }
+        }
+        result
     }
 }
 

@@ -16,7 +16,7 @@ use crate::declare::{Binding, ExchangeDeclare, ExchangeDelete, ExchangeKind};
 use crate::error::Error;
 
 /// When this is dropped, a task deletes the exchange. `Client::close` waits for that task.
-pub(in crate::client) struct TemporaryExchange {
+pub(super) struct TemporaryExchange {
     name: ShortStr<'static>,
     in_use: oneshot::Sender<()>,
     deleting: JoinHandle<()>,
@@ -25,7 +25,7 @@ pub(in crate::client) struct TemporaryExchange {
 impl TemporaryExchange {
     /// Whether a dead-letter exchange may route one of these copies by keys that the default
     /// exchange would replace. A policy can give any queue such an exchange.
-    pub(in crate::client) fn is_needed<'a>(
+    pub(super) fn is_needed<'a>(
         mut copies: impl Iterator<Item = &'a SavedCopy>,
         limit: &DeliveryLimit,
     ) -> bool {
@@ -34,7 +34,7 @@ impl TemporaryExchange {
             && copies.any(SavedCopy::has_own_keys)
     }
 
-    pub(in crate::client) async fn open(
+    pub(super) async fn open(
         client: &ClientContext,
         queue: &ShortStr<'static>,
     ) -> Result<Self, Error> {
@@ -65,12 +65,12 @@ impl TemporaryExchange {
         Ok(exchange)
     }
 
-    pub(in crate::client) fn name(&self) -> &ShortStr<'static> {
+    pub(super) fn name(&self) -> &ShortStr<'static> {
         &self.name
     }
 
     /// Waits until the exchange is deleted, or the attempt has failed.
-    pub(in crate::client) async fn close(self) {
+    pub(super) async fn close(self) {
         drop(self.in_use);
         let _ = self.deleting.await;
     }
