@@ -15,7 +15,7 @@ use super::delivery::Delivery;
 use super::reader::{Item, Reader};
 use super::shared_state::SharedState;
 use super::state::{Cause, Event, PrefetchEvent, SubscriptionState, Trigger, WhoAcks};
-use super::task;
+use super::task::start;
 use crate::api::{Canceller, Consume};
 use crate::boxed::SyncBoxed;
 use crate::client::session::connections::Handle;
@@ -133,7 +133,7 @@ impl Subscription {
                 _handle: handle,
                 reader: Reader { client, shared },
             };
-            task::start(&subscription.reader.client, &subscription.reader.shared).await?;
+            start::start(&subscription.reader.client, &subscription.reader.shared).await?;
             Ok(subscription)
         })
     }

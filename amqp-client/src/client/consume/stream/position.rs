@@ -89,7 +89,7 @@ pub(in crate::client::consume) struct Track {
     pub(in crate::client::consume) position: Arc<Mutex<Position>>,
     /// The next offset to hand out. Consumers that follow each other without an interruption share
     /// it, because the deliveries of the earlier ones are still valid.
-    pub(in crate::client::consume) cursor: Arc<AtomicU64>,
+    pub(super) cursor: Arc<AtomicU64>,
 }
 
 impl Track {

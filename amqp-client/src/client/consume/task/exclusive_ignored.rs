@@ -18,9 +18,9 @@ impl Task {
         }
         // No method tells the type of a queue, but a second consumer proves that the flag is ignored. The check has a
         // channel of its own, because the user may lack the right for it.
-        let pool = self.bookmark.pool.clone();
+        let pool = self.pool.clone();
         let name = self.client.topology.name(&queue);
-        self.bookmark.pool.runtime.spawn(async move {
+        self.pool.runtime.spawn(async move {
             let declare = QueueDeclare::new(name?).passive();
             let info = pool.channel().await?.queue_declare(declare).await?;
             if info.consumer_count > 1 {

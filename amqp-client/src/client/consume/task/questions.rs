@@ -4,14 +4,31 @@ use tokio::time::timeout;
 
 use super::{Task, cancel, open};
 use crate::api::Consume;
-use crate::client::consume::shared_state::Source;
+use crate::client::consume::shared_state::{SharedState, Source};
 use crate::client::consume::state::{Cancel, Event, SubscriptionState, WhoAcks};
 use crate::client::consume::stream::Track;
+use crate::client::session::pool::Pool;
 use crate::client::topology::facts::Fact;
 use crate::declare::QueueDeclare;
 use crate::error::Error;
 
+/// Whether it is unknown if the queue is a stream, and the broker can tell.
+pub(super) fn can_find_type(shared: &SharedState, pool: &Pool) -> bool {
+    shared.read(SubscriptionState::is_stream) == Fact::Unknown
+        && pool.connection.broker().refuses_offset_without_stream
+}
+
 impl Task {
+    /// Asks whether the queue is a stream, without waiting for a delivery.
+    pub(super) async fn ask_if_stream(&self) -> Result<(), Error> {
+        let topology = &self.client.topology;
+        let answers = topology
+            .ask_queue_type(&self.pool, self.shared.queue())
+            .await?;
+        self.shared.handle(Event::StreamAnswered(answers.is_stream));
+        Ok(())
+    }
+
     /// Asks for the type of the queue, unless that would add nothing to the facts.
     pub(super) async fn ask_type(&self) {
         let facts = self.shared.facts(self.stated());
@@ -20,7 +37,7 @@ impl Task {
             .read(|state| state.answers().queue_type.is_some());
         if !is_answered && [facts.counts_deliveries, facts.auto_delete].contains(&Fact::Unknown) {
             let topology = &self.client.topology;
-            let answer = topology.ask_queue_type(&self.bookmark.pool, self.shared.queue());
+            let answer = topology.ask_queue_type(&self.pool, self.shared.queue());
             let queue_type = answer.await.unwrap_or_default().queue_type;
             self.shared.handle(Event::TypeAnswered(queue_type));
         }
@@ -30,7 +47,7 @@ impl Task {
     /// or it has a single active consumer, for which the count is too low.
     pub(super) async fn clears_suspect(&mut self, source: &Source) -> bool {
         // The reader stands still meanwhile, so no question may wait for a channel.
-        if !self.bookmark.pool.has_free_channel() {
+        if !self.pool.has_free_channel() {
             return false;
         }
         self.ask_type().await;
@@ -50,9 +67,9 @@ impl Task {
     }
 
     /// Starts a second consumer, which a quorum queue does not count while it waits for its turn. In
-    /// any other case that consumer may get a message, so it stays as the owner's `probe`.
+    /// any other case that consumer may get a message, so it stays as the task's `probe`.
     async fn is_single_active(&mut self) -> Result<bool, Error> {
-        let pool = &self.bookmark.pool;
+        let pool = &self.pool;
         let name = self.client.topology.name(self.shared.queue())?;
         // This also shows that the user may ask. A refusal would close the channel of the probe.
         if pool.inspect(&name).await?.consumer_count != 1 {

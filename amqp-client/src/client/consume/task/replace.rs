@@ -135,9 +135,8 @@ impl Task {
         }
 
         // Without a free channel, the next consumer may have to wait for the close of this one.
-        let needs_old_channel = placeholder.is_none()
-            && old.committer.is_none()
-            && !self.bookmark.pool.has_free_channel();
+        let needs_old_channel =
+            placeholder.is_none() && old.committer.is_none() && !self.pool.has_free_channel();
         if self.successor.is_none() && (needs_old_channel || !self.start_successor(old).await) {
             self.shared.handle(Trigger::ConsumerEnded);
         }
@@ -216,7 +215,7 @@ impl Task {
     }
 
     async fn take_over_stream(&mut self, old: &Source) -> Option<Step> {
-        match self.bookmark.resume(Some(old)).await {
+        match self.open_next(Some(old)).await {
             Ok(successor) => Some(Step::Successor(successor)),
             // The stream is deleted, although the broker's cancel has not arrived.
             Err(error) if ErrorClass::of(&error) == ErrorClass::Gone => {
@@ -238,7 +237,7 @@ impl Task {
     /// Tells the state how many consumers it may replace. For oversized messages, a single active
     /// consumer must not lose the queue to another program while its handlers are running.
     pub(super) fn spare_channels(&self) {
-        let channels = MAX_SPARE_CHANNELS.min(self.bookmark.pool.channel_max() / 4);
+        let channels = MAX_SPARE_CHANNELS.min(self.pool.channel_max() / 4);
         let can_change = self.client.can_replace(&self.shared);
         self.shared.handle(Event::Started(Replacements {
             spare_channels: channels,
@@ -277,7 +276,7 @@ impl Task {
     }
 
     async fn start_successor(&mut self, old: &Source) -> bool {
-        match self.bookmark.resume(Some(old)).await {
+        match self.open_next(Some(old)).await {
             Ok(successor) => self.successor = Some(successor),
             Err(error) => self.postpone_change(&error),
         }
