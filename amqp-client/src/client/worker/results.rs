@@ -16,6 +16,7 @@ use super::handlers::error::{Blame, Failed};
 use super::retries::attempt_loop::Completion;
 use super::retries::retry_or_park::RetryOrPark;
 use crate::boxed::Boxed;
+use crate::client::consume::control::Control;
 use crate::client::consume::delivery::{Delivery, Verdict};
 use crate::client::publish::deadline::poll_once;
 use crate::client::publish::failure::{FailureReason, PublishFailure};
@@ -63,9 +64,9 @@ impl Senders {
     }
 
     pub(super) fn of(&mut self, delivery: &Delivery) -> Arc<Sender> {
-        let is_same = |revocation| delivery.has_revocation(revocation);
+        let is_same = |revocation| Control::of(delivery).has_revocation(revocation);
         if !self.revocation.as_ref().is_some_and(is_same)
-            && let Some(revocation) = delivery.revocation()
+            && let Some(revocation) = Control::of(delivery).revocation()
         {
             self.revocation = Some(revocation.clone());
             let publisher = self.last.publisher.clone();
@@ -155,7 +156,7 @@ impl Sender {
             Box::pin(wait.pause_after(first)).await?;
 
             // A message of a stream, or one that its handler has acked, outlives its consumer.
-            let publisher = match delivery.is_revoked() && needs_results(delivery) {
+            let publisher = match Control::of(delivery).is_revoked() && needs_results(delivery) {
                 true => &self.publisher,
                 false => &self.until_revoked,
             };

@@ -34,6 +34,12 @@ pub enum Verdict {
     Reject,
 }
 
+impl Verdict {
+    pub(in crate::client) fn is_requeue(self) -> bool {
+        matches!(self, Verdict::Requeue | Verdict::RequeueAsFailed)
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fate {
     Held { on_drop: Option<Verdict> },
@@ -46,7 +52,7 @@ pub(super) struct Progress {
     pub(super) fate: Fate,
     /// The first sign that the message was not processed.
     pub(super) failure: Option<Failure>,
-    /// See [`Delivery::keep_if_from_stream`](super::Delivery::keep_if_from_stream).
+    /// See [`Delivery::keep`](super::Delivery::keep).
     pub(super) is_kept: bool,
 }
 

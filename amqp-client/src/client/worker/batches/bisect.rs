@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 
 use super::entry::Entry;
+use crate::client::consume::control::Control;
 use crate::client::worker::handlers::error::Failed;
 
 pub(super) struct Search {
@@ -86,6 +87,6 @@ impl Search {
 pub(super) fn drop_settled(part: &mut Vec<Entry>) {
     for entry in part.extract_if(.., |entry| !entry.delivery.is_outstanding()) {
         // After a consumer timeout, the broker may still wait for a settlement.
-        entry.delivery.give_up();
+        Control::of(&entry.delivery).give_up();
     }
 }

@@ -6,6 +6,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tracing::Span;
 
+use crate::client::consume::control::Control;
 use crate::client::consume::delivery::Delivery;
 use crate::client::worker::handlers::error::Failed;
 use crate::client::worker::handlers::permits::Permit;
@@ -77,9 +78,9 @@ impl Entry {
     /// Leaves the message to the next worker. That worker would not get a stream's message, so such
     /// a message fails instead, and the stop parks it.
     pub(super) fn give_up(self, failed: &Failed) {
-        match self.delivery.offset_in_stream() {
+        match Control::of(&self.delivery).offset_in_stream() {
             Some(_) => self.end(Err(failed.clone())),
-            None => self.delivery.give_up(),
+            None => Control::of(&self.delivery).give_up(),
         }
     }
 }

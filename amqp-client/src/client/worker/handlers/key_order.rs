@@ -8,7 +8,8 @@ use std::sync::Arc;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{Semaphore, oneshot};
 
-use crate::client::consume::delivery::Delivery;
+use crate::client::consume::control::Control;
+use crate::client::consume::delivery::{Delivery, Verdict};
 use crate::client::user_code;
 
 /// The application's function for the key of a delivery. Two keys with the same hash only wait for each other.
@@ -98,11 +99,11 @@ impl Turn {
 
         let permit = self.running.acquire().await;
         if earlier == Some(End::WentBack) {
-            delivery.give_up();
+            Control::of(delivery).give_up();
         } else if delivery.is_outstanding() {
             work().await;
         }
-        let end = match delivery.was_requeued() && has_stopped().await {
+        let end = match delivery.verdict().is_some_and(Verdict::is_requeue) && has_stopped().await {
             true => End::WentBack,
             false => End::Done,
         };

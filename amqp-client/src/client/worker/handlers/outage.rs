@@ -27,7 +27,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::error::{Blame, Failed, excerpt};
 use super::stop::StopSignal;
 use crate::client::backoff::Backoff;
-use crate::client::consume::delivery::{Delivery, FailedSave};
+use crate::client::consume::control::{Control, FailedSave};
+use crate::client::consume::delivery::Delivery;
 use crate::client::metrics::snapshot::Failure;
 use crate::client::worker::health_problems::{Problem, Problems};
 use crate::mutex::Mutex;
@@ -132,7 +133,10 @@ impl Outage {
         // Only a consumer with a prefetch of 1 saves, so at most one save fails.
         let mut failed_save = None;
         for message in messages {
-            failed_save = message.as_ref().save_in_outage().await.or(failed_save);
+            failed_save = Control::of(message.as_ref())
+                .save_in_outage()
+                .await
+                .or(failed_save);
         }
 
         let called = self.take_turns(messages, call, &mut failed_save).await;
@@ -159,12 +163,12 @@ impl Outage {
             let turn = self.turn.lock().await;
             while let Some(NextProbe { due, last_failure }) = self.next_probe() {
                 if let Some(first) = messages.first().filter(|_| can_probe()) {
-                    first.as_ref().note_outage();
+                    Control::of(first.as_ref()).note_outage();
                     tokio::select! {
                         biased;
                         () = self.stop.stopped() => {}
                         () = sleep_until(due) => {}
-                        () = first.as_ref().taken_back(), if first.as_ref().is_outstanding() => {}
+                        () = Control::of(first.as_ref()).taken_back(), if first.as_ref().is_outstanding() => {}
                     }
                 }
                 if self.stop.has_come().await {

@@ -9,6 +9,7 @@ use std::future::pending;
 
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
+use crate::client::consume::control::Control;
 use crate::client::consume::delivery::Delivery;
 use crate::proto::Behaviour;
 
@@ -71,7 +72,7 @@ impl InMemoryRetries {
         let _bytes = self.bytes.try_acquire_many(size.min(MAX_BYTES)).ok()?;
         let _ = self.changes.send(Change::Waits);
         if self.changes_prefetch {
-            delivery.add_prefetch(1).await;
+            Control::of(delivery).add_prefetch(1).await;
         }
         if !delay.await {
             return Some(false);
@@ -82,7 +83,7 @@ impl InMemoryRetries {
             return Some(false);
         }
         if self.changes_prefetch {
-            delivery.add_prefetch(-1).await;
+            Control::of(delivery).add_prefetch(-1).await;
         }
         Some(true)
     }

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{name, needs_results};
 use crate::client::backoff::Backoff;
+use crate::client::consume::control::Control;
 use crate::client::consume::delivery::{Delivery, Verdict};
 use crate::client::publish::failure::{FailureReason, NotSentReason, PublishFailure};
 use crate::client::worker::handlers::error::excerpt;
@@ -131,13 +132,13 @@ impl<'w> Wait<'w> {
     async fn protect_delivery(&mut self) {
         if !std::mem::replace(&mut self.is_held_up, true) {
             self.waiters.held_up.fetch_add(1, Ordering::Relaxed);
-            self.delivery.note_survived();
-            self.delivery.save_before_waiting().await;
+            Control::of(self.delivery).note_survived();
+            Control::of(self.delivery).save_before_waiting().await;
         }
         // After an interruption in an outage, the worker takes one message at a time. That costs
         // nothing only if no other message could go on.
         if self.is_blocked || self.waiters.held_up.load(Ordering::Relaxed) >= self.waiters.room {
-            self.delivery.note_outage();
+            Control::of(self.delivery).note_outage();
         }
     }
 
@@ -160,7 +161,7 @@ impl<'w> Wait<'w> {
             return Some(());
         }
         // The queue may have dropped the message when it took it back.
-        self.delivery.give_up();
+        Control::of(self.delivery).give_up();
         None
     }
 

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use super::logs_and_metrics::attempt_number;
 use super::retry_or_park::RetryOrPark;
 use super::{headers, original_route};
+use crate::client::consume::control::Control;
 use crate::client::consume::delivery::{Delivery, Settled, Verdict};
 use crate::client::worker::handlers::error::Failed;
 use crate::client::worker::handlers::outage::Called;
 
 /// Prepares a delivery for the handler. Returns how often its message has failed before.
 pub(in crate::client) fn take_over(delivery: &mut Delivery, failures: &RetryOrPark) -> i64 {
-    delivery.keep_if_from_stream();
+    Control::of(delivery).keep_if_from_stream();
     let has_route = original_route::restore(delivery, &failures.queue);
     let retried = failures.earlier_failures(delivery);
     // Without queues for failures, the count is the broker's.
@@ -52,11 +53,11 @@ pub(in crate::client) async fn attempt_alone<T, F: Future<Output = Result<T, Fai
         Called::AtOnce(Ok(output)) | Called::AfterOutage(Ok(output)) => output,
         Called::AtOnce(Err(failed)) | Called::AfterOutage(Err(failed)) => return Some(Err(failed)),
         // The next worker would not get a stream's message, so it fails, and the stop parks it.
-        Called::Stopped(failed) if delivery.offset_in_stream().is_some() => {
+        Called::Stopped(failed) if Control::of(delivery).offset_in_stream().is_some() => {
             return Some(Err(failed));
         }
         Called::Stopped(_) | Called::Gone => {
-            delivery.give_up();
+            Control::of(delivery).give_up();
             return None;
         }
     };

@@ -7,6 +7,7 @@ use amqp_codec::ShortStr;
 use tracing::field::debug;
 
 use crate::client::consume::client_context::ClientContext;
+use crate::client::consume::control::Control;
 use crate::client::consume::delivery::{Delivery, Verdict};
 use crate::client::event::ClientEvent;
 use crate::client::publish::failure::FailureReason;
@@ -56,7 +57,7 @@ impl Reports {
             Outcome::NotMoved => match delivery.verdict() {
                 Some(Verdict::Reject) => "is rejected",
                 Some(Verdict::Ack) => "is acked by its handler",
-                None if delivery.is_from_stream() => "is left in its stream",
+                None if Control::of(delivery).is_from_stream() => "is left in its stream",
                 Some(Verdict::Requeue | Verdict::RequeueAsFailed) | None => "is back in its queue",
             },
         };

@@ -4,6 +4,7 @@
 use amqp_codec::{Array, LongStr, ShortStr, Value};
 
 use super::{retry_exchanges, retry_queues};
+use crate::client::consume::control::Control;
 use crate::client::consume::delivery::Delivery;
 use crate::client::consume::saved_copy::{self, first_exchange};
 use crate::message::Message;
@@ -34,7 +35,7 @@ pub(in crate::client) struct WithFirstKeys {
 
 /// Writes the route of `delivery` into the headers of its copy, in place of any that a publisher has put there.
 pub(super) fn record(copy: Message, delivery: &Delivery) -> Message {
-    let offset: Option<i64> = delivery
+    let offset: Option<i64> = Control::of(delivery)
         .offset_in_stream()
         .and_then(|it| it.try_into().ok());
     let copy = match offset {

@@ -15,6 +15,7 @@ use super::retry_queues::{FailureQueues, Place, RetryQueues, Schedule};
 use super::{original_route, retry_queues};
 use crate::boxed::Boxed;
 use crate::client::backoff::Backoff;
+use crate::client::consume::control::Control;
 use crate::client::consume::delivery::Delivery;
 use crate::client::metrics::snapshot::Failure;
 use crate::client::publish::failure::{FailureReason, PublishFailure};
@@ -91,13 +92,13 @@ impl RetryOrPark {
             .queues
             .as_ref()
             .is_some_and(FailureQueues::takes_retries)
-            || delivery.offset_in_stream().is_some()
+            || Control::of(delivery).offset_in_stream().is_some()
     }
 
     /// How often the message has failed before this delivery.
     pub(super) fn earlier_failures(&self, delivery: &Delivery) -> i64 {
         match self.queues {
-            _ if delivery.is_from_stream() => 0,
+            _ if Control::of(delivery).is_from_stream() => 0,
             // On a message that others have moved or forwarded, the count is not this worker's.
             Some(_) => (delivery.header(RETRIES).and_then(|it| it.as_i64()))
                 .filter(|_| retry_queues::is_back_from_retry(delivery, &self.queue))
@@ -111,7 +112,7 @@ impl RetryOrPark {
 
     /// Whether a message is parked without a call of the handler, before its queue drops it.
     pub(in crate::client) fn gives_up_on(&self, delivery: &Delivery) -> bool {
-        self.queues.is_some() && delivery.is_due_for_parking()
+        self.queues.is_some() && Control::of(delivery).is_due_for_parking()
     }
 
     /// Parks a message that keeps ending the process, or its connection.
@@ -133,14 +134,14 @@ impl RetryOrPark {
     /// worker would not get a stream's message, so that is parked.
     pub(in crate::client) async fn give_up_waiting(&self, delivery: &Delivery, cause: &str) {
         match &self.queues {
-            Some(queues) if delivery.offset_in_stream().is_some() => {
+            Some(queues) if Control::of(delivery).offset_in_stream().is_some() => {
                 delivery.record_failure(Failure::Error);
                 let retried = i64::from(delivery.attempt()) - 1;
                 let last = LastFailure::now(cause, retried);
                 self.move_to(queues, delivery, None, last).await;
                 delivery.ack();
             }
-            Some(_) | None => delivery.give_up(),
+            Some(_) | None => Control::of(delivery).give_up(),
         }
     }
 
@@ -191,8 +192,8 @@ impl RetryOrPark {
                     return delivery.is_outstanding();
                 }
                 // The next worker gets the message, but not from a stream.
-                if self.queues.is_none() || delivery.offset_in_stream().is_none() {
-                    delivery.give_up();
+                if self.queues.is_none() || Control::of(delivery).offset_in_stream().is_none() {
+                    Control::of(delivery).give_up();
                     return false;
                 }
             }
@@ -200,8 +201,8 @@ impl RetryOrPark {
             match &self.queues {
                 Some(queues) => self.move_to(queues, delivery, delay, last).await,
                 None => {
-                    match delivery.is_from_stream() {
-                        true => delivery.give_up(),
+                    match Control::of(delivery).is_from_stream() {
+                        true => Control::of(delivery).give_up(),
                         false => _ = delivery.reject(),
                     }
                     report(Outcome::NotMoved);
@@ -213,12 +214,12 @@ impl RetryOrPark {
 
     /// Returns `false` if the worker stops before it is the message's turn again.
     async fn wait_for_retry(&self, delivery: &Delivery, delay: Duration) -> bool {
-        delivery.note_survived();
+        Control::of(delivery).note_survived();
         let wait = async || {
             tokio::select! {
                 biased;
                 is_over = self.pause(delay) => is_over,
-                () = delivery.taken_back() => true,
+                () = Control::of(delivery).taken_back() => true,
             }
         };
         let Some(in_memory) = &self.in_memory else {
@@ -266,7 +267,7 @@ impl RetryOrPark {
                 fallback: None,
                 outcome: Outcome::Retried(delay),
             }),
-            None if delivery.offset_in_stream().is_some() => {
+            None if Control::of(delivery).offset_in_stream().is_some() => {
                 Some(Destination::parked(queues, None))
             }
             None => Some(Destination::parked(queues, self.fallback.as_ref())),
@@ -279,7 +280,7 @@ impl RetryOrPark {
             None => None,
         };
         if moved.is_none() && delivery.is_outstanding() {
-            delivery.give_up();
+            Control::of(delivery).give_up();
         }
         let outcome = moved.unwrap_or(Outcome::NotMoved);
         (self.reports).failed(delivery, last.retried, last.error, outcome);
@@ -304,7 +305,7 @@ impl RetryOrPark {
                 .report_if_slow(publish, &destination, &mut problem)
                 .await;
             if matches!(&result, Err(failure) if is_due_to_headers(&failure.reason))
-                && !delivery.has_dead_letter_queue()
+                && !Control::of(delivery).has_dead_letter_queue()
             {
                 result = self.park_trimmed(queues, delivery, &copy, last).await;
             }
@@ -464,12 +465,12 @@ fn with_route_and_count(copy: Message, delivery: &Delivery, last: LastFailure<'_
 /// Settles a message of which no copy can be made. The broker's own dead-lettering has no limit on
 /// the size.
 fn leave_to_broker(delivery: &Delivery) -> Outcome {
-    if delivery.is_from_stream() {
-        delivery.give_up();
-    } else if delivery.has_dead_letter_queue() {
+    if Control::of(delivery).is_from_stream() {
+        Control::of(delivery).give_up();
+    } else if Control::of(delivery).has_dead_letter_queue() {
         delivery.reject();
     } else {
-        delivery.pass_over();
+        Control::of(delivery).pass_over();
         return Outcome::PassedOver;
     }
     Outcome::NotMoved

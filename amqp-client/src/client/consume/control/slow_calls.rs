@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use super::Delivery;
-use super::progress::Verdict;
+use super::Control;
+use crate::client::consume::delivery::{Delivery, Verdict};
 use crate::client::consume::state::{
     PrefetchEvent, Reason, SHORTEST_TIMEOUT, SubscriptionState, replacement_plan,
 };
@@ -16,12 +16,12 @@ use crate::client::consume::task::cancel;
 /// batch was not full, or if the prefetch has just been raised. Three calls must therefore fit.
 const SLOW_CALL_PERCENT: u32 = 30;
 
-impl Delivery {
+impl Control<'_> {
     /// Whether calls like the one for this message may take a spare batch to the consumer timeout,
     /// or have done so. The worker has held the message for `held`, of which the call took `call`.
     /// After a slow call, a timeout also leaves the next consumer with no more than `prefetch`.
     pub(in crate::client) fn note_call(
-        &self,
+        self,
         call: Duration,
         held: Duration,
         prefetch: u16,
@@ -29,7 +29,6 @@ impl Delivery {
         // A stream takes no message back.
         let Some((received, source)) = self
             .received()
-            .zip(self.source())
             .filter(|_| self.offset_in_stream().is_none())
         else {
             return false;
@@ -52,16 +51,16 @@ impl Delivery {
     /// Returns `false` if the subscription has no more than `prefetch` anyway, or if its consumer
     /// cannot be replaced now.
     pub(in crate::client) fn restart_with_prefetch(
-        &self,
+        self,
         prefetch: u16,
         spare: &[&Delivery],
     ) -> bool {
-        let Some((received, source)) = self.received().zip(self.source()) else {
+        let Some((received, source)) = self.received() else {
             return false;
         };
         let shared = &source.shared;
         let reason = match source.is_revoked() {
-            true => Reason::TimedOut(self.delivery_count()),
+            true => Reason::TimedOut(self.delivery.delivery_count()),
             false => Reason::SlowCalls,
         };
 
@@ -92,15 +91,21 @@ impl Delivery {
         };
         // The task's cancel would come after the acks of the call, which fetch another batch.
         cancel::now(&current, how);
-        spare.iter().for_each(|delivery| delivery.give_back());
+        spare
+            .iter()
+            .for_each(|delivery| Control::of(delivery).requeue_spare());
         true
     }
 
     /// Unlike a requeue by the application, this one explains no delivery count of other messages.
-    fn give_back(&self) {
+    fn requeue_spare(self) {
         match self.is_revoked() {
             true => self.give_up(),
-            false => _ = self.settle_by(Verdict::Requeue, |message| message.requeue().is_ok()),
+            false => {
+                _ = self
+                    .delivery
+                    .settle_by(Verdict::Requeue, |message| message.requeue().is_ok())
+            }
         }
     }
 }

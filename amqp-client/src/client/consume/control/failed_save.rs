@@ -3,24 +3,23 @@
 
 use std::collections::VecDeque;
 
-use super::Delivery;
-use super::progress::Verdict;
-use super::received::Received;
+use super::Control;
+use crate::client::consume::delivery::{Received, Verdict};
 use crate::client::consume::shared_state::Unsaved;
 use crate::client::consume::state::Occasion;
 use crate::client::consume::task::save::own_channel::{self, Saving};
 
 /// The save of a message that still has no copy.
 pub(in crate::client) struct FailedSave<'a> {
-    delivery: &'a Delivery,
+    control: Control<'a>,
     received: &'a Received,
     last_attempt: Saving,
 }
 
-impl Delivery {
+impl<'d> Control<'d> {
     /// Like [`save_before_waiting`](Self::save_before_waiting), for the one message that a worker
     /// holds after an interruption in an outage.
-    pub(in crate::client) async fn save_in_outage(&self) -> Option<FailedSave<'_>> {
+    pub(in crate::client) async fn save_in_outage(self) -> Option<FailedSave<'d>> {
         match self.source()?.is_for_outage {
             true => self.save_before_waiting().await,
             false => None,
@@ -29,9 +28,12 @@ impl Delivery {
 
     /// Replaces the message by a copy in its queue, if it has failed too often for a long wait. The
     /// delivery then counts as requeued.
-    pub(in crate::client) async fn save_before_waiting(&self) -> Option<FailedSave<'_>> {
-        let received = self.received().filter(|_| self.is_outstanding())?;
-        if !received.limit().needs_copy(Occasion::Outage, self) {
+    pub(in crate::client) async fn save_before_waiting(self) -> Option<FailedSave<'d>> {
+        let received = self
+            .delivery
+            .received()
+            .filter(|_| self.delivery.is_outstanding())?;
+        if !received.limit().needs_copy(Occasion::Outage, self.delivery) {
             return None;
         }
 
@@ -41,25 +43,25 @@ impl Delivery {
         FailedSave::of(self, received, saving)
     }
 
-    async fn replace_by_copy(&self, received: &Received) -> Saving {
+    async fn replace_by_copy(self, received: &Received) -> Saving {
         let queue = received.queue();
         let mut unsaved = VecDeque::from([Unsaved::new(&received.message, queue)]);
         let limit = received.limit();
         let saving = own_channel::save_silently(&received.client, queue, &mut unsaved, &limit);
         let saving = saving.await;
         if unsaved.is_empty() {
-            self.settle_by(Verdict::Requeue, |_| true);
+            self.delivery.settle_by(Verdict::Requeue, |_| true);
         }
         saving
     }
 }
 
 impl<'a> FailedSave<'a> {
-    fn of(delivery: &'a Delivery, received: &'a Received, saving: Saving) -> Option<Self> {
+    fn of(control: Control<'a>, received: &'a Received, saving: Saving) -> Option<Self> {
         match saving {
             Saving::Needless | Saving::Done => None,
             Saving::Failed(_) | Saving::TimedOut => Some(FailedSave {
-                delivery,
+                control,
                 received,
                 last_attempt: saving,
             }),
@@ -68,15 +70,15 @@ impl<'a> FailedSave<'a> {
 
     /// Tries again if that can help. Logs no further failure, because an outage can last for hours.
     pub(in crate::client) async fn repeat(self) -> Option<Self> {
-        if !self.last_attempt.is_worth_repeating() || !self.delivery.is_outstanding() {
+        if !self.last_attempt.is_worth_repeating() || !self.control.delivery.is_outstanding() {
             return Some(self);
         }
 
-        let saving = self.delivery.replace_by_copy(self.received).await;
+        let saving = self.control.replace_by_copy(self.received).await;
         if matches!(saving, Saving::Done) {
             saving.log(self.received.queue(), 1, 0);
         }
-        FailedSave::of(self.delivery, self.received, saving)
+        FailedSave::of(self.control, self.received, saving)
     }
 
     /// Whether the broker has taken the message back as failed, against a limit that the client does
@@ -85,9 +87,9 @@ impl<'a> FailedSave<'a> {
         self.received
             .source()
             .is_some_and(|source| source.is_revoked() && source.counts_returns())
-            && self.delivery.verdict().is_none()
+            && self.control.delivery.verdict().is_none()
             && self.received.limit().facts.delivery_limit.is_none()
-            && !self.delivery.has_dead_letter_queue()
+            && !self.control.has_dead_letter_queue()
     }
 
     pub(in crate::client) fn report_loss(&self) {
