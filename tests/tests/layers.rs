@@ -329,6 +329,55 @@ fn folders_of_the_client_layer() {
     }
 }
 
+/// With one part in each layer, no cycle can lead through two folders.
+#[test]
+fn parts_of_a_subscription() {
+    let layers = [
+        "subscription",
+        "get",
+        "reader",
+        "control",
+        "delivery",
+        "task",
+        "client_context",
+        "shared_state",
+        "got",
+        "state",
+        "stream",
+    ];
+    let folder = ["client", "consume"];
+    let mut files = files_of("amqp-client");
+    check(&files, &folder, &layers);
+
+    let is_below = |module: &&Module| module.len() > 3 && module[..2] == folder;
+    for module in files.0.keys().filter(is_below) {
+        assert!(layers.contains(&&*module[2]), "{module:?} has no layer");
+    }
+
+    // Two folders that use each other are found, although their files form no circle.
+    let added = ["client", "consume", "state", "added"].map(str::to_owned);
+    let import = "use crate::client::consume::task::cancel;";
+    files.add(added.to_vec(), false, import);
+    let faults = files.faults(&folder, &layers);
+    assert!(
+        matches!(&faults[..], [fault] if fault.ends_with("above it")),
+        "{faults:?}"
+    );
+}
+
+#[test]
+fn a_consumer_is_cancelled_and_a_message_saved_in_one_place() {
+    let in_client = |pieces| {
+        let mut files = files_with(pieces);
+        files.retain(|file| file.starts_with("client/"));
+        files
+    };
+    let cancels = [".cancel_once(", ".cancel_if_unsettled(", "consumer.stop("];
+    assert_eq!(in_client(&cancels[..]), ["client/consume/task/cancel"]);
+    let saves = ["TemporaryExchange::open("];
+    assert_eq!(in_client(&saves[..]), ["client/consume/task/save"]);
+}
+
 #[test]
 fn codec() {
     check(&files_of("amqp-codec"), &[], &["server", "link"]);

@@ -53,7 +53,7 @@ struct Locked {
 
 pub(super) enum Next {
     /// The reader may take one delivery. That counts as held before it leaves the buffer, so the
-    /// owner finds it in one of the two places.
+    /// task finds it in one of the two places.
     Take(Arc<Source>, Fact),
     Wait,
     Interrupted(Interruption),

@@ -22,7 +22,7 @@ pub(in crate::client) struct Registry {
     dropped: Mutex<Vec<Weak<SharedState>>>,
     /// The gets whose dropped deliveries are being saved.
     saving: Mutex<Vec<Weak<Got>>>,
-    /// For each queue, the addresses of the feeds whose subscriptions are not dropped.
+    /// For each queue, the addresses of the subscriptions that are not dropped.
     subscribed: Mutex<BTreeMap<ShortStr<'static>, BTreeSet<usize>>>,
     /// The queues that have a subscription, and have had a consumer. Only after a consumer does the
     /// broker auto-delete a queue.

@@ -89,7 +89,7 @@ impl Phase {
             (Stopping(cause), Trigger::Released) => Released(cause),
             (Stopping(cause) | Released(cause), Trigger::Closed) => Ended(cause),
             (Stopping(_) | Released(_) | Ended(_), _) => self,
-            // The call that starts the consumer was dropped too, so there will be no owner.
+            // The call that starts the consumer was dropped too, so there will be no task.
             (Starting, Trigger::Stop(Cause::Dropped)) => Ended(Cause::Dropped),
             (_, Trigger::Stop(cause)) => Stopping(cause),
             (_, Trigger::Accepted(_)) => Checking,

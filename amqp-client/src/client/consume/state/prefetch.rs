@@ -9,7 +9,6 @@
 
 use std::time::Duration;
 
-use super::event::Wake;
 use crate::api::Consume;
 
 /// A consumer that the broker ends sooner is not taken to have timed out, so quick calls always keep
@@ -65,14 +64,10 @@ impl Prefetch {
         }
     }
 
-    pub(super) fn handle(&mut self, event: PrefetchEvent) -> Wake {
+    pub(super) fn handle(&mut self, event: PrefetchEvent) {
         match event {
             PrefetchEvent::Requested(limit) => self.requested = limit,
-            // This comes with each call, and changes no limit.
-            PrefetchEvent::AfterTimeout(limit) => {
-                self.after_timeout = limit;
-                return Wake::Nobody;
-            }
+            PrefetchEvent::AfterTimeout(limit) => self.after_timeout = limit,
             PrefetchEvent::TimedOut => {
                 self.requested = self.after_timeout.unwrap_or(self.requested)
             }
@@ -98,7 +93,6 @@ impl Prefetch {
                 self.limit_against_stall = self.limit_against_stall.map(raise);
             }
         }
-        Wake::Everybody
     }
 
     pub(super) fn requested(&self) -> u16 {

@@ -69,19 +69,22 @@ impl SubscriptionState {
         } = &mut self.unacked;
         match event {
             Event::Phase(trigger) => self.advance(trigger),
-            Event::Prefetch(event) => return prefetch.handle(event),
+            // This comes with each call for a batch, and changes no limit.
+            Event::Prefetch(event @ PrefetchEvent::AfterTimeout(_)) => {
+                prefetch.handle(event);
+                return Wake::Nobody;
+            }
+            Event::Prefetch(event) => prefetch.handle(event),
 
             Event::DangerInherited => guard.found_danger(),
             Event::Starting(limit) => guard.starting(limit),
             Event::Started(replacements) => self.unacked.allow(replacements),
             Event::Tried(session) => self.tried_session = Some(session),
             Event::Postponed => self.tried_session = None,
-            Event::FailedInOutage(limit) => {
-                return match limit.holds_one_in_outage(guard.highest_count()) {
-                    true => prefetch.handle(PrefetchEvent::InterruptedInOutage),
-                    false => Wake::Nobody,
-                };
+            Event::FailedInOutage(limit) if limit.holds_one_in_outage(guard.highest_count()) => {
+                prefetch.handle(PrefetchEvent::InterruptedInOutage);
             }
+            Event::FailedInOutage(_) => return Wake::Nobody,
 
             Event::UnreadLeft(highest_count, limit) => guard.consumer_ended(highest_count, limit),
             Event::Interrupted(consumer) => self.unacked.interrupt(consumer),
@@ -227,8 +230,7 @@ impl SubscriptionState {
         reason: Reason,
     ) -> Option<Cancel> {
         self.is_active(consumer).then(|| {
-            let _ = self
-                .unacked
+            self.unacked
                 .prefetch
                 .handle(PrefetchEvent::Requested(prefetch));
             self.advance(Trigger::ChangeDue(reason));

@@ -123,7 +123,7 @@ impl Unacked {
         }
         let low = tally.prefetch;
         let before = self.limit();
-        let _ = self.prefetch.handle(PrefetchEvent::TooLow(low));
+        self.prefetch.handle(PrefetchEvent::TooLow(low));
         self.guard.prefetch_is_too_low(low, self.growth());
         self.limit() != before
     }
