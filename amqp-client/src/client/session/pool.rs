@@ -188,7 +188,7 @@ impl Pool {
         let (opened, found) = tokio::join!(opening.opened(), ask);
         let channel = opened?;
         let found = found?;
-        self.give_back(channel);
+        self.keep_idle(channel);
         Ok(found)
     }
 

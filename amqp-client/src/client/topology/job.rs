@@ -126,7 +126,7 @@ impl Job {
 
         let late = |_| Err(Error::timeout(Operation::Reply(method), self.within));
         let name = sent.unwrap_or_else(late).map_err(JobEnding::Failed)?;
-        pool.give_back(opened);
+        pool.keep_idle(opened);
         Ok(name)
     }
 

@@ -92,7 +92,7 @@ impl Open {
         if let Some(channel) = self.channel.take()
             && self.sent.is_empty()
         {
-            self.pool.give_back_tx(channel);
+            self.pool.keep_idle_tx(channel);
         }
     }
 

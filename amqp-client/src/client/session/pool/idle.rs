@@ -104,8 +104,9 @@ impl IdleChannels {
 }
 
 impl Pool {
-    /// Takes back a channel whose requests have all been answered, and were declarations.
-    pub(in crate::client) fn give_back(&self, channel: Channel) {
+    /// Keeps a channel for the next caller. Its requests have all been answered, and were
+    /// declarations.
+    pub(in crate::client) fn keep_idle(&self, channel: Channel) {
         channel.note_all_answered();
         self.keep(Idle::Plain(channel));
     }
@@ -118,11 +119,11 @@ impl Pool {
         self.publishing_channel(OpeningChannel::opened_for_tx).await
     }
 
-    /// Takes back a channel with nothing to commit.
+    /// Keeps a channel with nothing to commit for the next transaction.
     ///
     /// A quorum queue that was once full drops the commits of the channels that it knew then, and
     /// nothing shows that. So a channel is only passed on while it is young.
-    pub(in crate::client) fn give_back_tx(&self, channel: PublishChannel<TxChannel>) {
+    pub(in crate::client) fn keep_idle_tx(&self, channel: PublishChannel<TxChannel>) {
         if channel.age() < LINGER && !self.connection.broker().misnumbers_stream_messages {
             self.keep(Idle::Tx(channel));
         }
