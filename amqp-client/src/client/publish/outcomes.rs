@@ -47,50 +47,34 @@ impl<'c> PublishRecord<'c> {
         self.metrics_guard.began()
     }
 
-    pub(in crate::client) fn has_ended(&self) -> bool {
-        self.metrics_guard.has_ended()
-    }
-
-    /// Counts and logs the result of the publish, and returns the result for the application.
+    /// Ends a publish of a publisher, a sink or a batch: counts and logs its result, and returns
+    /// that for the application. `latency` is an argument, so that a batch reads the clock only
+    /// once for many messages.
     #[inline]
-    pub(in crate::client) fn end(
-        mut self,
-        id: ShortStr<'static>,
-        result: Result<(), PublishFailure>,
-    ) -> Result<Published, PublishFailure> {
-        match result {
-            Ok(()) => {
-                let latency = self.confirmed();
-                Ok(Published { id, latency })
-            }
-            Err(failure) => {
-                self.failed(&failure.reason, &failure.publication);
-                Err(failure)
-            }
-        }
-    }
-
-    /// Like [`end`](Self::end), for one of many publishes that are confirmed after `latency`.
-    #[inline]
-    pub(super) fn end_after(
+    pub(super) fn end(
         mut self,
         latency: Duration,
         id: ShortStr<'static>,
         result: Result<(), Box<PublishFailure>>,
     ) -> Result<Published, PublishFailure> {
-        if let Err(failure) = result {
-            return self.end(id, Err(*failure));
+        match result {
+            Ok(()) => {
+                self.confirmed_after(latency);
+                Ok(Published { id, latency })
+            }
+            Err(failure) => {
+                self.failed(&failure.reason, &failure.publication);
+                Err(*failure)
+            }
         }
-        self.confirmed_after(latency);
-        Ok(Published { id, latency })
     }
 
-    /// Counts and logs the publish as confirmed. Returns the time since the publish started.
+    /// Counts and logs the publish as confirmed. Does nothing if its outcome is already recorded.
     #[inline]
-    pub(in crate::client) fn confirmed(&mut self) -> Duration {
-        let latency = self.began().elapsed();
-        self.confirmed_after(latency);
-        latency
+    pub(in crate::client) fn confirmed(&mut self) {
+        if !self.metrics_guard.has_ended() {
+            self.confirmed_after(self.began().elapsed());
+        }
     }
 
     #[inline]

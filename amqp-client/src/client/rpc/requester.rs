@@ -215,9 +215,7 @@ impl Requester {
             None => later.await,
         };
         let reply = reply.ok_or_else(|| RequestFailure::NoReply(channel.channel.close_reason()))?;
-        if !record.has_ended() {
-            record.confirmed();
-        }
+        record.confirmed();
         Ok(Some(reply))
     }
 

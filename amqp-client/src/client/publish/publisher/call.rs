@@ -105,29 +105,31 @@ impl Publisher {
         async move {
             let record = PublishRecord::new(&self.client.recorder, unsent.publication());
             let number: u64 = self.queue.next_number();
-            // The block keeps its variables out of the future.
-            let mut rest = {
-                let first: Option<DirectAttempt> =
-                    match self.cached_channel(unsent.publication(), &invalid) {
+            let ending = 'attempts: {
+                // The block keeps its variables out of the future.
+                let mut rest = {
+                    let first = match self.cached_channel(unsent.publication(), &invalid) {
                         // This is the fast path. Nearly every publish is acked at the first attempt.
                         Some(channel) => {
-                            let outcome: Result<Outcome, NotSent> = channel.send(&mut unsent).await;
+                            let outcome = channel.send(&mut unsent).await;
                             if let Ok(Outcome::Acked) = outcome {
-                                return record.end(id, Ok(()));
+                                break 'attempts Ok(());
                             }
                             Some((channel, outcome))
                         }
                         None => None,
                     };
-                self.finish(&mut unsent, invalid, number, record.began(), first)
+                    self.finish(&mut unsent, invalid, number, record.began(), first)
+                };
+                if let Rest::Queued(ticket) = &mut rest
+                    && ticket.is_acked().await
+                {
+                    break 'attempts Ok(());
+                }
+                rest.into_ending().await
             };
-            if let Rest::Queued(ticket) = &mut rest
-                && ticket.is_acked().await
-            {
-                return record.end(id, Ok(()));
-            }
-            let ending: Ending = rest.into_ending().await;
-            record.end(id, ending.map_err(|failure| *failure))
+            let latency = record.began().elapsed();
+            record.end(latency, id, ending)
         }
     }
 
