@@ -6,6 +6,7 @@ use amqp_codec::{ShortStr, TooLong};
 use tokio::time::Instant;
 
 use super::Publisher;
+use super::message_state::MessageState;
 use super::options::Options;
 use super::publish::{AttemptChannel, Ending, Publish, why_not_sent};
 use super::ticket::Ticket;
@@ -152,7 +153,7 @@ impl Publisher {
             &self.client,
             &self.options,
             number,
-            publication,
+            MessageState::Owned(publication),
             unsent.id_origin,
             began,
         );

@@ -7,17 +7,16 @@
 use std::sync::Arc;
 use std::vec;
 
-use amqp_codec::ShortStr;
-use bytes::Bytes;
 use tokio::time::Instant;
 use tracing::Span;
 
 use super::entry::Entry;
+use super::message_state::{MessageState, OwnedDestination};
 use super::options::Options;
 use super::publish::Publish;
 use super::reply::{Entrusted, Mailbox};
 use crate::client::publish::state::PublishState;
-use crate::message::{IdOrigin, Message, Publication};
+use crate::message::{IdOrigin, Publication};
 
 /// A longer batch has several lists. Adding to it then never moves the earlier messages, and the
 /// task looks at the clock, at the outcomes and at tokio's budget between two lists.
@@ -50,7 +49,7 @@ pub(super) enum Kept {
 pub(super) struct Lent {
     pub(super) common: Arc<Common>,
     pub(super) number: u64,
-    destination: (ShortStr<'static>, ShortStr<'static>),
+    destination: OwnedDestination,
 }
 
 impl Common {
@@ -58,10 +57,10 @@ impl Common {
         self.began + self.options.deadline
     }
 
-    fn entry(&self, number: u64, publication: Publication, origin: IdOrigin) -> Entry {
+    fn entry(&self, number: u64, message: MessageState, origin: IdOrigin) -> Entry {
         let client = &self.client;
         let options = &self.options;
-        let publish = Publish::new(client, options, number, publication, origin, self.began);
+        let publish = Publish::new(client, options, number, message, origin, self.began);
         Entry {
             publish: Entrusted::new(publish, self.mailbox.clone()),
             span: self.span.clone(),
@@ -79,17 +78,17 @@ impl List {
     #[inline]
     pub(super) fn advance(&mut self, entry: &mut Entry) -> Option<Kept> {
         let publish: &mut Publish = &mut entry.publish;
-        if !publish.is_lent {
+        if !publish.message.is_lent() {
             return Some(Kept::Entry(std::mem::replace(entry, self.next()?)));
         }
         let (publication, origin) = self.messages.next()?;
         let number = publish.number;
-        let sent = publish.reuse(self.number, publication, origin);
+        let destination = publish.reuse(self.number, publication, origin);
         self.number += 1;
         Some(Kept::Lent(Lent {
             common: self.common.clone(),
             number,
-            destination: (sent.exchange, sent.routing_key),
+            destination,
         }))
     }
 }
@@ -99,7 +98,9 @@ impl Iterator for List {
 
     fn next(&mut self) -> Option<Entry> {
         let (publication, origin) = self.messages.next()?;
-        let entry = self.common.entry(self.number, publication, origin);
+        let entry = self
+            .common
+            .entry(self.number, MessageState::Owned(publication), origin);
         self.number += 1;
         Some(entry)
     }
@@ -139,14 +140,7 @@ impl Kept {
 impl Lent {
     /// Returns the entry as it was when it had sent the message.
     fn into_entry(self) -> Entry {
-        let (exchange, routing_key) = self.destination;
-        let empty = Publication {
-            exchange,
-            routing_key,
-            message: Message::new(Bytes::new()),
-        };
-        let mut entry = self.common.entry(self.number, empty, IdOrigin::Ignored);
-        entry.publish.is_lent = true;
-        entry
+        let message = MessageState::Lent(self.destination);
+        self.common.entry(self.number, message, IdOrigin::Ignored)
     }
 }
