@@ -114,6 +114,29 @@ impl Drop for List {
 }
 
 impl Kept {
+    /// Whether the channel has the message itself, as it does only during a first attempt.
+    #[inline]
+    pub(super) fn is_lent(&self) -> bool {
+        match self {
+            Kept::Entry(entry) => entry.publish.message.is_lent(),
+            Kept::Lent(_) => true,
+        }
+    }
+
+    /// Whether this is the [`Lent`] with this number.
+    #[inline]
+    pub(super) fn is_lent_as(&self, number: u64) -> bool {
+        matches!(self, Kept::Lent(lent) if lent.number == number)
+    }
+
+    #[inline]
+    pub(super) fn client(&self) -> &PublishState {
+        match self {
+            Kept::Entry(entry) => &entry.publish.client,
+            Kept::Lent(lent) => &lent.common.client,
+        }
+    }
+
     pub(super) fn until(&self) -> Instant {
         match self {
             Kept::Entry(entry) => entry.publish.attempts.until,

@@ -14,7 +14,7 @@ use tracing::Span;
 
 use super::Publisher;
 use super::entry::Entry;
-use super::publish::{Ending, Publish};
+use super::publish::{Ending, Publish, take_ack};
 use super::queue::{LaneKey, Position, Waiting};
 use super::reply::{Entrusted, Mailbox, Reply, WakeAt};
 use super::task::enqueue;
@@ -131,9 +131,7 @@ impl<'p> Ticket<'p> {
         if let Reply::End(Ok(())) = reply {
             self.has_reply = true;
         } else if let Reply::Sent(_, channel, confirm) = &mut reply
-            // An ack may have to end a quarantine.
-            && !self.publisher.client.connections.quarantine.has_messages()
-            && confirm.poll_ack(cx) == Poll::Ready(true)
+            && take_ack(&self.publisher.client, confirm, cx)
         {
             channel.lease.note_success();
             self.has_reply = true;
