@@ -3,6 +3,23 @@
 //! One task serves them all. A task for each would cost as much as the publish, and would have to
 //! poll its publish once more, only to replace the waker of the first poll. That poll cannot be left
 //! to a task, because it gives the message its place in the order.
+//!
+//! # The states of a future
+//! The lock is not held during a poll, so a future moves out of the shared state for each one:
+//!
+//! | state | the future is | its slot is | next state |
+//! |---|---|---|---|
+//! | polled | with the caller of `start`, or with the task | `Empty` | waiting if it is pending, else ended |
+//! | polled and woken | the same | `Empty`, with `is_woken` | scheduled if it is pending, else ended |
+//! | waiting | in its slot | `Waiting` | scheduled, at a wake |
+//! | scheduled | in `woken` | `Empty`, with `is_woken` | polled, in a turn of the task |
+//! | ended | dropped. `start` returns its output, or the task puts that into `ended` | `Empty` | none. The owner may use the index again once it has the output |
+//!
+//! A wake during a poll finds no future to schedule, so `is_woken` keeps it until the poll is over.
+//! The task clears that flag before each of its polls.
+//!
+//! The task ends only with the set or with the runtime. It then drops the futures that are waiting
+//! or scheduled, and clears `has_task`. From then on, a future that is pending is dropped too.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
