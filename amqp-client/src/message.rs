@@ -382,6 +382,19 @@ impl Message {
             && self.headers_checked().ok().flatten().is_some_and(has)
     }
 
+    /// Whether the header `CC` or `BCC` is not an array, which RabbitMQ refuses, or has more than
+    /// `max_keys` keys.
+    #[inline]
+    pub(crate) fn has_bad_further_keys(&self, max_keys: usize) -> bool {
+        let has_bad = |headers: Table<'_>| {
+            [CC, BCC].iter().any(|name| match headers.get_array(name) {
+                Some(keys) => keys.iter().count() > max_keys,
+                None => headers.contains_key(name),
+            })
+        };
+        self.has_further_keys() && self.headers_checked().ok().flatten().is_some_and(has_bad)
+    }
+
     /// Decodes the headers. Fails if they are malformed.
     pub(crate) fn headers_checked(&self) -> Result<Option<Table<'_>>, DecodeError> {
         let headers = self.properties.headers();

@@ -13,17 +13,8 @@ const MAX_FURTHER_KEYS: usize = 64;
 
 pub(super) fn has_refusable_property(message: &Message) -> bool {
     let property = |property| message.encoded_properties().short_str(property);
-    message.has_further_keys() && has_bad_keys(message)
+    message.has_bad_further_keys(MAX_FURTHER_KEYS)
         || property(Property::Expiration).is_some_and(|millis| !is_expiration(millis.as_bytes()))
         // The channel of a commit has no consumer for direct replies.
         || property(Property::ReplyTo) == Some(DIRECT_REPLY_TO)
-}
-
-fn has_bad_keys(message: &Message) -> bool {
-    let headers = message.headers_checked().ok().flatten().unwrap_or_default();
-    let is_bad = |name: &&str| match headers.get_array(name) {
-        Some(keys) => keys.iter().count() > MAX_FURTHER_KEYS,
-        None => headers.contains_key(name),
-    };
-    ["CC", "BCC"].iter().any(is_bad)
 }

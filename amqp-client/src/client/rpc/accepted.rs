@@ -6,7 +6,7 @@ use amqp_codec::ShortStr;
 use amqp_codec::content::Property;
 use rustc_hash::FxHashSet;
 
-use crate::message::{Message, Publication};
+use crate::message::Publication;
 use crate::mutex::Mutex;
 
 /// A size that no operator is expected to forbid.
@@ -28,7 +28,7 @@ impl Accepted {
         let user_id = request.encoded_properties().short_str(Property::UserId);
         request.body().len() <= self.size.load(Ordering::Relaxed).max(SMALL)
             && user_id.is_none_or(|id| self.user_id.lock().as_ref().is_some_and(|it| *it == id))
-            && !(request.has_further_keys() && has_bad_routing_keys(request))
+            && !request.has_bad_further_keys(usize::MAX)
             && self.covers_exchange(exchange)
     }
 
@@ -52,18 +52,10 @@ impl Accepted {
     }
 }
 
-/// RabbitMQ refuses the headers `CC` and `BCC` unless they are arrays.
-fn has_bad_routing_keys(request: &Message) -> bool {
-    let headers = request.headers_checked().ok().flatten();
-    headers.is_some_and(|headers| {
-        let is_bad = |name: &&str| headers.contains_key(name) && headers.get_array(name).is_none();
-        ["CC", "BCC"].iter().any(is_bad)
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::message::Message;
 
     #[test]
     fn exchanges_are_remembered_up_to_a_limit() {
