@@ -9,6 +9,10 @@
 //! | the unit tests | lets a test act at the lock that the test chooses | repeat a known race |
 //!
 //! Every other build has the plain locks.
+//!
+//! If a decision needs two values that no one lock covers, it reads last the one that would make
+//! the other outdated. A flush of `Client`, for example, first collects the connections, and then
+//! asks whether the client has closed.
 
 #[cfg(test)]
 pub(crate) mod interruption;

@@ -1,4 +1,8 @@
 //! A channel between channel.open and its reply.
+//!
+//! On RabbitMQ, a declaration or tx.select follows channel.open at once, and a publish follows
+//! confirm.select. Other requests wait for open-ok. On a silent link, each attempt would otherwise
+//! leave a request that takes effect long after its timeout.
 
 use amqp_codec::MethodId;
 

@@ -1,4 +1,7 @@
 //! What every open connection needs, and the connections beside the main one.
+//!
+//! Nobody awaits the outcome of a `FireAndForget` message. If the broker returns one, or its
+//! exchange is missing, this file notices that, and has the topology restored.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,8 @@
 //! The one record of what may have cost a connection, be it a declaration, a consumer, a get or a message. Such a
 //! *suspect* is tried on the spare connection, with growing delays, until the broker answers it.
+//!
+//! The broker's error usually names the method that has failed, and often its queue. Each
+//! unanswered operation that matches these becomes a suspect.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -1,4 +1,7 @@
 //! Which steps must wait for which. A step starts after those with lower ids that it depends on, so there are no cycles.
+//!
+//! Steps run concurrently, but those for one item keep their order, and a binding waits for its
+//! source and its destination.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;

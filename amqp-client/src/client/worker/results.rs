@@ -2,6 +2,9 @@
 //!
 //! Most calls have one result, which is confirmed at the first attempt, without a timer or an
 //! allocation. All others go on in [`retry_until_confirmed`]. The handler's time limit and attempts do not count.
+//!
+//! The results go out in the task of their delivery. The publisher finds a refused one among the
+//! others, and the worker repeats those that are nacked or in doubt.
 
 mod retry_until_confirmed;
 

@@ -2,7 +2,8 @@
 //!
 //! A new queue gets all the arguments that keep its messages safe, but one that exists stays as it
 //! is. The broker tells a client neither the arguments of a queue nor the default type of its virtual
-//! host. So the client sends one form after the other, until the broker takes one.
+//! host. So the client sends one form after the other, until the broker takes one. It does so
+//! again when it restores the queue.
 
 use super::{Item, Role};
 use crate::declare::{QueueDeclare, QueueOverflow};

@@ -1,6 +1,8 @@
 //! A *chain* is a call whose items go out as one job, in their given order, and so take one round
 //! trip. It is a shortcut: the broker does not say which item it has refused, so any failure ends
 //! the whole chain, records nothing, and leaves the rest to ordinary calls.
+//!
+//! A worker tries this first for its retry queues, with their exchanges and bindings.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! Puts the steps that may start into jobs.
+//!
+//! Exchanges and bindings share jobs, in which only the last asks for a reply. If such a job fails,
+//! its steps are repeated one by one.
 
 use std::sync::Arc;
 

@@ -2,6 +2,15 @@
 //!
 //! Such an item can stay broken for days. So it holds back only a message that the record routes
 //! to it, and only while the queue could miss that message.
+//!
+//! The broker's last answer decides which ways to publish wait:
+//!
+//! | the answer | what it shows | who waits |
+//! |---|---|---|
+//! | the queue is missing | The broker would confirm a message without that queue. | all but `FireAndForget` |
+//! | the queue is down | The broker would nack, and each retry would leave a copy in the other queues. | those that can send a message again after a nack |
+//! | the queue has other arguments | The queue exists. | nobody |
+//! | access is refused | Nothing, because the broker checks permissions first. | nobody, unless the item was missed or is not durable |
 
 use std::time::Duration;
 

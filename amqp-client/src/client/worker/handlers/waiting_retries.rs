@@ -3,6 +3,9 @@
 //! Such a retry does not count towards the concurrency. If the broker can change the prefetch limit,
 //! the retry does not count towards that either. The dispatch loop gives a free handler to a retry
 //! that is due before it takes a new message.
+//!
+//! This is for brokers other than RabbitMQ, which can lose a message on its way back from a retry
+//! queue.
 
 use std::collections::VecDeque;
 use std::future::pending;

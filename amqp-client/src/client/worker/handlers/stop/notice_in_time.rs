@@ -2,6 +2,10 @@
 //!
 //! That future need not be `Send`, so only the caller of `run` polls it. If it has been woken, it
 //! may be ready. Other tasks then wait until the caller has polled it.
+//!
+//! The dispatcher waits in this way before it takes a delivery, because no handler should start
+//! after the stop. So does a task before it judges a failed batch or a requeue, because the handler
+//! may have seen the stop first.
 
 use std::future::poll_fn;
 use std::pin::pin;
