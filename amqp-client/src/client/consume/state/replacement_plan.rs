@@ -3,6 +3,13 @@
 //! RabbitMQ applies basic.qos only to consumers that start later, so another prefetch limit needs a
 //! *successor*. The cancel of the old consumer is not harmless: it can delete an auto-delete queue,
 //! hand the queue of a single active consumer to a standby, and count against a delivery limit.
+//!
+//! | the reason | What keeps an auto-delete queue alive? | When is the old consumer cancelled? | What becomes of its unread messages? |
+//! |---|---|---|---|
+//! | another prefetch limit | the successor starts first | at once. After failed deliveries, when its prefetch is full | the application reads them |
+//! | a consumer without a limit stalls the connection | a placeholder | at once | the same. If a requeue does not count, those that exceed the buffer are requeued |
+//! | a message may be crashing the process | a placeholder | at once | all but that message are requeued |
+//! | a batch would reach the consumer timeout | nothing, so the plan is refused for such a queue | at once, by the worker | they are requeued |
 
 use super::delivery_limit::DeliveryLimit;
 use crate::api::Consume;
