@@ -11,7 +11,8 @@ use amqp_codec::ShortStr;
 use tokio::sync::Notify;
 
 pub(in crate::client) use self::registry::Registry;
-pub(super) use self::source::{Inlet, Source, Unsaved};
+pub(in crate::client) use self::source::Source;
+pub(super) use self::source::{Inlet, Unsaved};
 use super::state::{Cause, Phase, PrefetchEvent, SubscriptionState, Trigger, Wake, WhoAcks};
 use super::stream::IsStream;
 use crate::api::{Consume, Consumer};
@@ -108,7 +109,7 @@ impl SharedState {
         self.read(|state| state.is_stream == IsStream::Yes)
     }
 
-    pub(super) async fn wait_for(&self, holds: impl Fn(&SubscriptionState) -> bool) {
+    pub(in crate::client) async fn wait_for(&self, holds: impl Fn(&SubscriptionState) -> bool) {
         self.wait_until(|| self.read(&holds)).await;
     }
 
@@ -166,7 +167,10 @@ impl SharedState {
 
     /// Changes the life, and wakes everybody.
     #[cfg_attr(amqp_pauses, track_caller)]
-    pub(super) fn change<T>(&self, change: impl FnOnce(&mut SubscriptionState) -> T) -> T {
+    pub(in crate::client) fn change<T>(
+        &self,
+        change: impl FnOnce(&mut SubscriptionState) -> T,
+    ) -> T {
         self.change_locked(|locked| change(&mut locked.state))
     }
 
@@ -205,7 +209,7 @@ impl SharedState {
     }
 
     /// The consumer that was accepted last.
-    pub(super) fn source(&self) -> Option<Arc<Source>> {
+    pub(in crate::client) fn source(&self) -> Option<Arc<Source>> {
         self.locked.lock().source.clone()
     }
 

@@ -255,7 +255,7 @@ impl Subscription {
     }
 
     /// Ends the subscription with an error.
-    pub(super) fn fail(&self, error: Error) {
+    pub(in crate::client) fn fail(&self, error: Error) {
         self.reader.shared.fail(error);
     }
 

@@ -102,7 +102,7 @@ impl<'c> PublishRecord<'c> {
 
     /// Like [`end`](Self::end), for a publish that gets no confirm. Gives the message back.
     #[inline]
-    pub(super) fn end_unconfirmed(
+    pub(in crate::client) fn end_unconfirmed(
         mut self,
         sent: Result<(), FailureReason>,
         publication: Publication,

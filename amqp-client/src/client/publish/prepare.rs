@@ -15,7 +15,7 @@ const DIRECT_REPLY: &[u8] = b"amq.rabbitmq.reply-to.";
 /// What a way to publish adds to the messages that do not set it.
 #[derive(Clone)]
 pub(in crate::client) struct Defaults {
-    pub(super) mandatory: bool,
+    pub(in crate::client) mandatory: bool,
     persistent: bool,
     pub(super) app_id: Option<String>,
     pub(super) kind: Option<String>,
@@ -25,7 +25,7 @@ pub(in crate::client) struct Defaults {
 }
 
 impl Defaults {
-    pub(super) const CONFIRMED: Defaults = Defaults::new(true, true);
+    pub(in crate::client) const CONFIRMED: Defaults = Defaults::new(true, true);
     pub(super) const UNCONFIRMED: Defaults = Defaults::new(false, true);
     /// A request need not survive a restart of the broker, because the address for its reply does not.
     pub(in crate::client) const REQUEST: Defaults = Defaults::new(true, false);
@@ -88,7 +88,7 @@ impl Defaults {
 
 /// Where a message will have its id from, once it is prepared.
 #[inline]
-pub(super) fn id_origin(message: &Message) -> IdOrigin {
+pub(in crate::client) fn id_origin(message: &Message) -> IdOrigin {
     match message.encoded_properties().has(Property::MessageId) {
         true => IdOrigin::Given,
         false => IdOrigin::New,
@@ -109,7 +109,7 @@ pub(super) fn avoid_false_return(client: &PublishState, publication: &mut Public
 }
 
 /// The plugin routes a message without a usable delay at once, so its return is true.
-pub(super) fn is_delayed(message: &Message) -> bool {
+pub(in crate::client) fn is_delayed(message: &Message) -> bool {
     let headers = message.headers_checked().ok().flatten();
     let millis = headers.and_then(|headers| {
         let delay = headers.get("x-delay")?;

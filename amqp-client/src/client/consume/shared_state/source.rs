@@ -8,27 +8,27 @@ use amqp_codec::{ReplyCode, ShortStr};
 
 use super::SharedState;
 use crate::api::{self, Channel, Consume, Consumer};
+use crate::client::consume::committer::Committer;
 use crate::client::consume::saved_copy::SavedCopy;
 use crate::client::consume::state::{
     ConsumerKey, DeliveryLimit, Outage, Situation, SubscriptionState, Unacked, Wake,
 };
 use crate::client::consume::stream::Track;
-use crate::client::consume::tx::committer::Committer;
 use crate::client::topology::facts::QueueFacts;
 use crate::error::{Closed, Initiator};
 use crate::mutex::Mutex;
 use crate::proto::Behaviour;
 
 /// What the client has opened at the broker to get deliveries.
-pub(in crate::client::consume) struct Inlet {
+pub(in crate::client) struct Inlet {
     /// The options as the application gave them, with the prefetch limit of this consumer.
     pub(in crate::client::consume) consume: Consume,
-    pub(in crate::client::consume) broker: Behaviour,
-    pub(in crate::client::consume) channel: Channel,
+    pub(in crate::client) broker: Behaviour,
+    pub(in crate::client) channel: Channel,
     /// `None` for basic.get.
-    pub(in crate::client::consume) consumer: Option<Consumer>,
+    pub(in crate::client) consumer: Option<Consumer>,
     /// Set if the channel is in transaction mode.
-    pub(in crate::client::consume) committer: Option<Arc<Committer>>,
+    pub(in crate::client) committer: Option<Arc<Committer>>,
 }
 
 /// A message that a requeue would drop. It stays unacked until the queue has its copy.
@@ -50,10 +50,10 @@ impl Unsaved {
 }
 
 /// An [`Inlet`] that belongs to a subscription. The owner, the reader and the deliveries share it.
-pub(in crate::client::consume) struct Source {
+pub(in crate::client) struct Source {
     inlet: Inlet,
     pub(in crate::client::consume) key: ConsumerKey,
-    pub(in crate::client::consume) shared: Arc<SharedState>,
+    pub(in crate::client) shared: Arc<SharedState>,
     /// Whether the consumer has started with the prefetch limit of the guard.
     pub(in crate::client::consume) is_guarded: bool,
     /// Whether it has started with the limit of 1, to keep the queue alive in an outage.
@@ -85,12 +85,12 @@ impl Source {
         })
     }
 
-    pub(in crate::client::consume) fn queue(&self) -> &ShortStr<'static> {
+    pub(in crate::client) fn queue(&self) -> &ShortStr<'static> {
         &self.consume.method.queue
     }
 
     /// `stated` is what the topology says about the queue.
-    pub(in crate::client::consume) fn limit(&self, stated: QueueFacts) -> DeliveryLimit {
+    pub(in crate::client) fn limit(&self, stated: QueueFacts) -> DeliveryLimit {
         DeliveryLimit {
             facts: self.shared.facts(stated),
             broker: self.broker,
@@ -143,7 +143,7 @@ impl Source {
     }
 
     /// Tells the guard that the application has requeued a message in a way that counts.
-    pub(in crate::client::consume) fn note_counted_requeue(&self) {
+    pub(in crate::client) fn note_counted_requeue(&self) {
         self.shared.step(|state| {
             state.unacked.guard.requeued_as_failed();
             Wake::Nobody
@@ -151,7 +151,7 @@ impl Source {
     }
 
     /// Cancels the consumer now if the application will take no more deliveries from it.
-    pub(in crate::client::consume) fn stop_unless_current(&self) {
+    pub(in crate::client) fn stop_unless_current(&self) {
         if self.shared.read(SubscriptionState::current) != Some(self.key)
             && let Some(consumer) = &self.consumer
         {
@@ -180,7 +180,7 @@ impl Source {
         !self.consume.method.no_ack
     }
 
-    pub(in crate::client::consume) fn is_revoked(&self) -> bool {
+    pub(in crate::client) fn is_revoked(&self) -> bool {
         self.consumer.as_ref().is_some_and(Consumer::is_revoked)
     }
 

@@ -136,7 +136,7 @@ impl DeliveryLimit {
     }
 
     /// Whether one more failure takes the message over its limit.
-    pub(in crate::client::consume) fn is_last_delivery(&self, count: u64) -> bool {
+    pub(in crate::client) fn is_last_delivery(&self, count: u64) -> bool {
         self.get() == Some(count)
     }
 

@@ -18,6 +18,7 @@ pub(super) use self::replacement_plan::{
     Bridge, Cancel, Reason, ReplacementPlan, Situation, Unread,
 };
 pub(in crate::client) use self::requeue_or_copy::{Occasion, RequeueOrCopy, Returning};
-pub(super) use self::subscription_state::{Cause, Phase, SubscriptionState, Trigger, Wake};
+pub(super) use self::subscription_state::{Cause, Trigger, Wake};
+pub(in crate::client) use self::subscription_state::{Phase, SubscriptionState};
 pub(super) use self::unacked::{ConsumerKey, Unacked};
 pub(in crate::client) use self::who_acks::WhoAcks;

@@ -14,7 +14,7 @@ pub(in crate::client) struct ConsumerKey(usize);
 
 #[derive(Debug, Default)]
 pub(in crate::client) struct Unacked {
-    pub(in crate::client) prefetch: Prefetch,
+    pub(in crate::client::consume) prefetch: Prefetch,
     pub(in crate::client) guard: PoisonGuard,
     /// How many replaced consumers may keep their channels open, for messages that are too large or
     /// that the application holds.

@@ -9,13 +9,14 @@ use std::sync::Arc;
 
 use tokio::time::{Instant, timeout_at};
 
-use super::decision::{Policy, lacks_exchange};
-use super::failure::{FailureReason, PublishFailure};
-use super::held::{Held, HeldMessage};
+use super::held::Held;
 use super::precheck::{AfterRefusal, Failed, Precheck};
-use super::publisher::{IsRevoked, Publisher};
-use super::state::PublishState;
 use crate::api::Committed;
+use crate::client::publish::decision::{Policy, lacks_exchange};
+use crate::client::publish::failure::{FailureReason, PublishFailure};
+use crate::client::publish::held_message::HeldMessage;
+use crate::client::publish::publisher::{IsRevoked, Publisher};
+use crate::client::publish::state::PublishState;
 use crate::client::session::connections::Route;
 use crate::client::session::pool::Pool;
 use crate::client::topology::commit_route::{CommitRoute, Scope};

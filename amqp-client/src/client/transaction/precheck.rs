@@ -4,6 +4,7 @@
 //! the client asks first: whether a new exchange exists, whether it, a new size or a user id is allowed,
 //! whether it takes a property that it is known to refuse, whatever it has refused before, and whether a queue with a stated limit has room.
 
+mod refusable;
 mod trial;
 
 use std::collections::BTreeMap;
@@ -13,11 +14,11 @@ use std::time::Duration;
 use amqp_codec::{ReplyCode, ShortStr};
 
 use self::trial::Trial;
+use super::full_queues::{FullQueues, Gates, Part, Refusal};
+use super::held::Held;
 use crate::client::backoff::Backoff;
 use crate::client::broker_errors::{ErrorClass, transaction_limit};
 use crate::client::publish::failure::NotSentReason;
-use crate::client::publish::full_queues::{FullQueues, Gates, Part, Refusal};
-use crate::client::publish::held::Held;
 use crate::client::publish::state::PublishState;
 use crate::client::session::pool::Pool;
 use crate::client::topology::hold_for::HoldFor;

@@ -13,9 +13,9 @@ use crate::client::consume::client_context::ClientContext;
 use crate::client::consume::state::WhoAcks;
 use crate::client::consume::stream::IsStream;
 use crate::client::consume::subscription::Subscription;
-use crate::client::publish::precheck::Precheck;
 use crate::client::publish::publisher::Publisher;
 use crate::client::session::connections::Handle;
+use crate::client::transaction::precheck::Precheck;
 use crate::error::Error;
 
 const NO_STREAM: &str =

@@ -1,7 +1,5 @@
 //! Publishing in a transaction.
 
-mod open;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -9,21 +7,23 @@ use amqp_codec::{ShortStr, TooLong};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use self::open::{Commit, Open};
-use super::attempts::Attempts;
-use super::commit::report_returned;
-use super::decision::Policy;
-use super::failure::{FailureReason, Invalid, PublishFailure, check_names, publication};
-use super::full_queues::{FullQueues, Gates};
-use super::held::Held;
-use super::outcomes::PublishRecord;
-use super::precheck::Precheck;
-use super::prepare::{Defaults, id_origin};
-use super::publisher::Publisher;
-use super::sent::finish_if_sent;
-use super::state::PublishState;
+use super::open::{Commit, Open};
 use crate::api::{Channel, Committed};
+use crate::client::publish::attempts::Attempts;
+use crate::client::publish::decision::Policy;
+use crate::client::publish::failure::{
+    FailureReason, Invalid, PublishFailure, check_names, publication,
+};
+use crate::client::publish::outcomes::PublishRecord;
+use crate::client::publish::prepare::{Defaults, id_origin};
+use crate::client::publish::publisher::Publisher;
+use crate::client::publish::state::PublishState;
 use crate::client::session::connections::Route;
+use crate::client::transaction::finish_on_drop::finish_if_sent;
+use crate::client::transaction::full_queues::{FullQueues, Gates};
+use crate::client::transaction::held::Held;
+use crate::client::transaction::precheck::Precheck;
+use crate::client::transaction::uncommitted::report_returned;
 use crate::error::{CommitError, NotSent};
 use crate::message::{IdOrigin, Message, Publication};
 use crate::mutex::Mutex;
@@ -88,8 +88,8 @@ pub struct Transaction {
 pub(in crate::client) struct Transactions {
     /// Their channels come and go. If each new one could take the last room of a queue, several
     /// would do so at once.
-    gates: Mutex<Gates>,
-    precheck: Precheck,
+    pub(super) gates: Mutex<Gates>,
+    pub(super) precheck: Precheck,
     /// Has a receiver for each commit with confirms. A close would cut such a commit in two.
     pub(in crate::client) running: watch::Sender<()>,
 }
@@ -265,7 +265,7 @@ pub(in crate::client) fn hold_for_ack(
 }
 
 /// Warns once about a broker that may have no transactions.
-fn warn_if_no_rollback(broker: Behaviour) {
+pub(super) fn warn_if_no_rollback(broker: Behaviour) {
     static HAS_WARNED: AtomicBool = AtomicBool::new(false);
     if !broker.rolls_back && !HAS_WARNED.swap(true, Ordering::Relaxed) {
         tracing::warn!(

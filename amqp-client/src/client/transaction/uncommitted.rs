@@ -1,5 +1,5 @@
 //! Turns the end of a transaction into an outcome for each of its messages, so that the same
-//! [decision](super::decision) follows as after a confirm.
+//! [decision](crate::client::publish::decision) follows as after a confirm.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,13 +8,13 @@ use amqp_codec::ShortStr;
 use rustc_hash::FxHashSet;
 use tokio::time::Instant;
 
-use super::attempts::{Attempts, Destination};
-use super::decision::{Neighbours, Policy};
-use super::failure::FailureReason;
-use super::outcomes::PublishRecord;
-use super::state::PublishState;
 use crate::api::Committed;
 use crate::client::broker_errors::missed_exchanges;
+use crate::client::publish::attempts::{Attempts, Destination};
+use crate::client::publish::decision::{Neighbours, Policy};
+use crate::client::publish::failure::FailureReason;
+use crate::client::publish::outcomes::PublishRecord;
+use crate::client::publish::state::PublishState;
 use crate::error::Closed;
 use crate::message::Publication;
 use crate::outcome::UnknownReason;

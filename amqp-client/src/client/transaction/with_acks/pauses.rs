@@ -9,15 +9,15 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::client::backoff::Backoff;
-use crate::client::publish::held::Held;
 use crate::client::topology::writer::Writer;
+use crate::client::transaction::held::Held;
 
 /// A delivery that has not failed for this time is forgotten.
 const MEMORY: Duration = Duration::from_secs(120);
 
 /// By the number of the delivery tag.
 #[derive(Default)]
-pub(super) struct Pauses(HashMap<u64, Pause>);
+pub(in crate::client) struct Pauses(HashMap<u64, Pause>);
 
 struct Pause {
     backoff: Backoff,

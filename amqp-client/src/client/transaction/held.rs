@@ -2,47 +2,22 @@
 
 use std::collections::VecDeque;
 
-use tracing::{Instrument, Span};
+use tracing::Span;
 
-use super::failure::{FailureReason, NotSentReason, PublishFailure};
-use super::state::PublishState;
 use crate::api::TxChannel;
+use crate::client::publish::failure::{FailureReason, NotSentReason, PublishFailure};
+use crate::client::publish::held_message::HeldMessage;
+use crate::client::publish::state::PublishState;
 use crate::client::session::pool::PublishChannel;
-use crate::client::topology::hold_for::HoldFor;
 use crate::message::{IdOrigin, Publication};
 
 /// No further message is kept at this size.
 const MAX_SIZE: usize = 64 << 20;
 
-/// What a small message counts towards [`MAX_SIZE`].
-const MIN_SIZE: usize = 1 << 10;
-
 #[derive(Default)]
 pub(in crate::client) struct Held {
     messages: VecDeque<HeldMessage>,
     size: usize,
-}
-
-pub(super) struct HeldMessage {
-    pub(super) publication: Publication,
-    pub(super) origin: IdOrigin,
-    /// The span in which it was published, so that it gets the context of that trace.
-    pub(super) span: Span,
-}
-
-impl HeldMessage {
-    pub(super) fn size(&self) -> usize {
-        self.publication.message.body().len().max(MIN_SIZE)
-    }
-
-    pub(super) async fn send(
-        &self,
-        client: &PublishState,
-        channel: &PublishChannel<TxChannel>,
-    ) -> Result<(), FailureReason> {
-        let sent = client.send_unconfirmed(channel, &self.publication, HoldFor::Missing);
-        sent.instrument(self.span.clone()).await
-    }
 }
 
 impl Held {

@@ -7,41 +7,41 @@ use std::time::Duration;
 use amqp_codec::{MethodId, ShortStr};
 use tokio::time::timeout;
 
-use super::backoff::Pauses;
 use crate::api::{Acker, Channel, Committed, OpeningChannel, TxChannel};
-use crate::client::publish::commit::Uncommitted;
-use crate::client::publish::confirmed::{self, WithConfirms};
 use crate::client::publish::decision::Policy;
-use crate::client::publish::full_queues::Gates;
-use crate::client::publish::held::Held;
-use crate::client::publish::precheck::{AfterRefusal, Failed, Precheck};
 use crate::client::publish::publisher::{IsRevoked, Publisher};
-use crate::client::publish::returned_results::send_after_repair;
 use crate::client::publish::state::PublishState;
 use crate::client::session::pool::{Pool, PublishChannel};
+use crate::client::transaction::confirmed::{self, WithConfirms};
+use crate::client::transaction::full_queues::Gates;
+use crate::client::transaction::held::Held;
+use crate::client::transaction::precheck::{AfterRefusal, Failed, Precheck};
+use crate::client::transaction::returned_results::send_after_repair;
+use crate::client::transaction::uncommitted::Uncommitted;
+use crate::client::transaction::with_acks::pauses::Pauses;
 use crate::error::{CommitError, Error, Operation, UsageError};
 use crate::mutex::Mutex;
 
-pub(in crate::client::consume) struct Committer {
+pub(in crate::client) struct Committer {
     turn: tokio::sync::Mutex<Turn>,
     /// The deliveries that wait for their requeue. Sent at once, it could be rolled back with another transaction.
     dropped: Mutex<Vec<Acker>>,
     /// The consumers that need the channel.
     consumers: AtomicUsize,
-    pub(super) pauses: Mutex<Pauses>,
+    pub(in crate::client) pauses: Mutex<Pauses>,
     pool: Arc<Pool>,
 }
 
 /// The messages of one commit, for each of its deliveries.
-pub(super) struct Results<'r> {
-    pub(super) publisher: &'r Publisher,
-    pub(super) precheck: &'r Precheck,
-    pub(super) messages: &'r [Held],
+pub(in crate::client) struct Results<'r> {
+    pub(in crate::client) publisher: &'r Publisher,
+    pub(in crate::client) precheck: &'r Precheck,
+    pub(in crate::client) messages: &'r [Held],
     /// The channel of the deliveries.
-    pub(super) channel: &'r Channel,
-    pub(super) is_revoked: IsRevoked,
+    pub(in crate::client) channel: &'r Channel,
+    pub(in crate::client) is_revoked: IsRevoked,
     /// Is set at the moment from which a drop of the commit would leave a part undone.
-    pub(super) is_sent: &'r AtomicBool,
+    pub(in crate::client) is_sent: &'r AtomicBool,
 }
 
 /// The right to send on the channel.
@@ -54,7 +54,7 @@ struct Turn {
 
 impl Committer {
     /// Opens a channel in transaction mode. Returns the handle for its consumer too.
-    pub(in crate::client::consume) async fn open(
+    pub(super) async fn open(
         pool: &Arc<Pool>,
         queue: &ShortStr<'static>,
     ) -> Result<(Channel, Arc<Self>), Error> {
@@ -77,17 +77,17 @@ impl Committer {
         Ok((channel, Arc::new(committer)))
     }
 
-    pub(in crate::client::consume) fn add_consumer(&self) {
+    pub(super) fn add_consumer(&self) {
         self.consumers.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Returns whether that was the last one.
-    pub(in crate::client::consume) fn remove_consumer(&self) -> bool {
+    pub(super) fn remove_consumer(&self) -> bool {
         self.consumers.fetch_sub(1, Ordering::Relaxed) == 1
     }
 
     /// Commits `results` and the settlements that `settle` sends. `check` fails if they can no longer be sent.
-    pub(super) async fn commit(
+    pub(in crate::client) async fn commit(
         &self,
         results: Results<'_>,
         check: impl Fn() -> Result<(), UsageError>,
@@ -112,7 +112,7 @@ impl Committer {
     }
 
     /// Requeues a delivery in the background. Those that are dropped together share a commit.
-    pub(super) fn requeue(self: &Arc<Self>, delivery: Acker) {
+    pub(in crate::client) fn requeue(self: &Arc<Self>, delivery: Acker) {
         let is_first: bool = {
             let mut dropped = self.dropped.lock();
             dropped.push(delivery);
@@ -126,7 +126,7 @@ impl Committer {
 
     /// Commits the requeues of the dropped deliveries, and those that the connection has sent for unread ones. Each
     /// failure ends the channel, which requeues them too.
-    pub(in crate::client::consume) async fn flush(&self) {
+    pub(super) async fn flush(&self) {
         let mut turn = self.turn.lock().await;
         let _ = turn.clear().await;
         let dropped: Vec<Acker> = std::mem::take(&mut self.dropped.lock());

@@ -5,7 +5,6 @@
 //! sends the whole transaction at once, so the channel never has an open one that somebody else could commit. If the
 //! publishes are not safe in a transaction, it waits for their confirms first, and commits only the settlements.
 
-mod backoff;
-pub(super) mod committer;
 pub(in crate::client) mod delivery;
+pub(in crate::client) mod pauses;
 pub(in crate::client) mod subscription;

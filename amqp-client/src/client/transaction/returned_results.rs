@@ -6,11 +6,11 @@
 use tokio::time::Instant;
 use tracing::Span;
 
-use super::decision::Policy;
-use super::held::HeldMessage;
-use super::prepare::is_delayed;
-use super::publisher::Publisher;
 use crate::api::Channel;
+use crate::client::publish::decision::Policy;
+use crate::client::publish::held_message::HeldMessage;
+use crate::client::publish::prepare::is_delayed;
+use crate::client::publish::publisher::Publisher;
 use crate::client::topology::hold_for::HoldFor;
 use crate::client::topology::plan::returns::ReturnedRoute;
 use crate::message::IdOrigin;

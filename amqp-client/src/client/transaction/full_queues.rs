@@ -21,7 +21,7 @@ use self::lengths::{Counts, Lengths};
 use self::room::{NoRoom, Room};
 use self::sizes::{Backlog, Sizes};
 use super::held::Held;
-use super::state::PublishState;
+use crate::client::publish::state::PublishState;
 use crate::client::session::pool::Pool;
 use crate::client::topology::facts::QueueFacts;
 use crate::declare::QueueType;

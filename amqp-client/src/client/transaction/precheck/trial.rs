@@ -7,13 +7,13 @@ use amqp_codec::{MethodId, ReplyCode, ShortStr};
 use bytes::Bytes;
 use tokio::time::timeout;
 
+use super::refusable::has_refusable_property;
 use super::{AfterRefusal, Exchange, Learned};
 use crate::api::TxChannel;
-use crate::client::publish::held::Held;
-use crate::client::publish::refusable::has_refusable_property;
 use crate::client::session::pool::Pool;
 use crate::client::topology::key::Key;
 use crate::client::topology::writer::Writer;
+use crate::client::transaction::held::Held;
 use crate::declare::ExchangeDeclare;
 use crate::error::{Closed, Error, ErrorKind, Initiator, Operation};
 use crate::message::{Message, Publication};

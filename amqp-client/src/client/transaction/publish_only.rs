@@ -1,0 +1,4 @@
+//! Transactions that only publish.
+
+mod open;
+pub(in crate::client) mod transaction;
