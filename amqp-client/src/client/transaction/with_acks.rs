@@ -6,5 +6,6 @@
 //! publishes are not safe in a transaction, it waits for their confirms first, and commits only the settlements.
 
 pub(in crate::client) mod delivery;
+mod hand_back;
 pub(in crate::client) mod pauses;
 pub(in crate::client) mod subscription;
