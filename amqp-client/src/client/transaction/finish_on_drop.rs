@@ -18,23 +18,24 @@ where
 {
     let is_sent = Arc::<AtomicBool>::default();
     let commit = commit(is_sent.clone());
-    let mut guard = Guard {
+    let mut running = FinishOnDrop {
         runtime,
         is_sent,
         commit: None,
     };
-    let output: F::Output = guard.commit.insert(Box::pin(commit)).await;
-    guard.commit = None;
+    let output = running.commit.insert(Box::pin(commit)).await;
+    running.commit = None;
     output
 }
 
-struct Guard<F: Future<Output: Send> + Send + 'static> {
+/// Spawns the rest of a commit that was sent.
+struct FinishOnDrop<F: Future<Output: Send> + Send + 'static> {
     runtime: runtime::Handle,
     is_sent: Arc<AtomicBool>,
     commit: Option<Pin<Box<F>>>,
 }
 
-impl<F: Future<Output: Send> + Send + 'static> Drop for Guard<F> {
+impl<F: Future<Output: Send> + Send + 'static> Drop for FinishOnDrop<F> {
     fn drop(&mut self) {
         if let Some(commit) = self.commit.take()
             && self.is_sent.load(Ordering::Relaxed)

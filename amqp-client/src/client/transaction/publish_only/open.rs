@@ -88,7 +88,7 @@ impl Open {
     }
 
     /// Leaves the channel to the next transaction, unless closing it has to discard messages.
-    pub(super) fn give_back(&mut self) {
+    pub(super) fn release_channel(&mut self) {
         if let Some(channel) = self.channel.take()
             && self.sent.is_empty()
         {
@@ -318,7 +318,7 @@ impl Commit {
         let _delays_close = self.shared.running.subscribe();
         let has_earlier = !self.open.sent.is_empty();
         if !has_earlier {
-            self.open.give_back();
+            self.open.release_channel();
         }
         let publisher = self.publisher.clone();
         let shared = self.shared.clone();

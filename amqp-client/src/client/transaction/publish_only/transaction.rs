@@ -234,7 +234,7 @@ impl Transaction {
     /// Discards everything that was published since the last commit.
     pub fn rollback(&mut self) {
         if let Some(mut open) = self.open.take() {
-            open.give_back();
+            open.release_channel();
         }
         self.full_queues.start_over();
     }
