@@ -4,9 +4,9 @@
 //! Routing keys often contain ids, and then never repeat. But a word that is in no binding's key
 //! can only match a wildcard, so keys that differ only in such words get the same answer.
 
-use amqp_codec::ShortStr;
 use rustc_hash::FxHashMap;
 
+use super::last_destination::LastDestination;
 use super::outgoing::words;
 use super::record::Record;
 use super::routing::Envelope;
@@ -22,8 +22,7 @@ pub(super) struct KnownRoutes<T> {
     revision: u64,
     /// Kept for its allocation.
     question: Vec<u8>,
-    /// Most messages have the same exchange and routing key as the one before.
-    last: Option<(ShortStr<'static>, ShortStr<'static>, T)>,
+    last: LastDestination<T>,
 }
 
 impl<T: Clone> KnownRoutes<T> {
@@ -32,7 +31,7 @@ impl<T: Clone> KnownRoutes<T> {
             answers: FxHashMap::default(),
             revision: 0,
             question: Vec::new(),
-            last: None,
+            last: LastDestination::default(),
         }
     }
 
@@ -48,23 +47,16 @@ impl<T: Clone> KnownRoutes<T> {
         }
         if self.revision != record.revision() || self.answers.len() == MAX_ANSWERS {
             self.answers = FxHashMap::default();
-            self.last = None;
+            self.last = LastDestination::default();
             self.revision = record.revision();
         }
-        let Publication {
-            exchange,
-            routing_key,
-            ..
-        } = publication;
-        if let Some((last_exchange, last_key, answer)) = &self.last
-            && (last_key, last_exchange) == (routing_key, exchange)
-        {
+        if let Some(answer) = self.last.get(publication) {
             return answer.clone();
         }
 
         self.ask(publication, record);
         if let Some(answer) = self.answers.get(&self.question) {
-            self.last = Some((exchange.clone(), routing_key.clone(), answer.clone()));
+            self.last.set(publication, answer.clone());
             return answer.clone();
         }
         let envelope = Envelope::of(publication);

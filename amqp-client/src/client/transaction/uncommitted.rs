@@ -15,6 +15,7 @@ use crate::client::publish::decision::{Neighbours, Policy};
 use crate::client::publish::failure::FailureReason;
 use crate::client::publish::outcomes::PublishRecord;
 use crate::client::publish::state::PublishState;
+use crate::client::topology::last_destination::LastDestination;
 use crate::error::Closed;
 use crate::message::Publication;
 use crate::outcome::UnknownReason;
@@ -27,18 +28,15 @@ const MAX_DESTINATIONS: usize = 256;
 #[derive(Default)]
 pub(in crate::client) struct Uncommitted {
     all: FxHashSet<(ShortStr<'static>, ShortStr<'static>)>,
-    /// Most messages have the destination of the one before, which needs no hash.
-    last: Option<(ShortStr<'static>, ShortStr<'static>)>,
+    last: LastDestination<()>,
 }
 
 impl Uncommitted {
     pub(in crate::client) fn add(&mut self, publication: &Publication) {
-        let (exchange, key) = (&publication.exchange, &publication.routing_key);
-        let is_last =
-            (self.last.as_ref()).is_some_and(|last| last.1 == *key && last.0 == *exchange);
-        if !is_last && self.all.len() < MAX_DESTINATIONS {
-            let last = self.last.insert((exchange.clone(), key.clone()));
-            self.all.insert(last.clone());
+        if self.last.get(publication).is_none() && self.all.len() < MAX_DESTINATIONS {
+            self.last.set(publication, ());
+            let exchange = publication.exchange.clone();
+            self.all.insert((exchange, publication.routing_key.clone()));
         }
     }
 
@@ -51,11 +49,12 @@ impl Uncommitted {
             settle(client, (exchange, key), Ok(()));
         }
         for returned in &committed.returned {
-            let (message, reason) = (&returned.publication, FailureReason::unroutable(returned));
+            let message = &returned.publication;
+            let destination = (&message.exchange, &message.routing_key);
             settle(
                 client,
-                (&message.exchange, &message.routing_key),
-                Err(reason),
+                destination,
+                Err(FailureReason::unroutable(returned)),
             );
         }
     }
@@ -63,9 +62,9 @@ impl Uncommitted {
     /// Notes that the channel of the transaction has ended.
     pub(in crate::client) fn failed(&self, client: &PublishState, closed: &Arc<Closed>) {
         let used = || self.all.iter().map(|(name, _)| name.clone()).collect();
-        let missing: Vec<ShortStr<'static>> = missed_exchanges(closed, used);
+        let missing = missed_exchanges(closed, used);
         for (exchange, key) in &self.all {
-            let reason: UnknownReason = match missing.contains(exchange) {
+            let reason = match missing.contains(exchange) {
                 true => UnknownReason::Refused(closed.clone()),
                 false => UnknownReason::ChannelClosed(closed.clone()),
             };
@@ -84,7 +83,6 @@ pub(in crate::client) fn report_returned(client: &PublishState, committed: &Comm
 
 /// The commit itself tells the caller the result.
 fn settle(client: &PublishState, destination: Destination<'_>, outcome: Result<(), FailureReason>) {
-    let mut attempts: Attempts =
-        Attempts::new(Policy::IN_TRANSACTION, Instant::now(), Duration::ZERO);
+    let mut attempts = Attempts::new(Policy::IN_TRANSACTION, Instant::now(), Duration::ZERO);
     attempts.settle_among(client, destination, outcome, Neighbours::default());
 }
