@@ -37,7 +37,7 @@ pub(in crate::client) enum Scope {
 
 /// A queue whose type could change a route.
 #[derive(Clone, PartialEq, Eq, Hash)]
-pub(super) enum Unasked {
+pub(in crate::client) enum Unasked {
     /// Has the local name.
     InTopology(ShortStr<'static>),
     Named(ShortStr<'static>),
@@ -53,9 +53,9 @@ impl Unasked {
 
 /// The route of one message, as far as it is known without a question.
 #[derive(Clone)]
-pub(super) struct Lookup {
-    pub(super) route: CommitRoute,
-    pub(super) unasked: Option<Unasked>,
+pub(in crate::client) struct Lookup {
+    pub(in crate::client) route: CommitRoute,
+    pub(in crate::client) unasked: Option<Unasked>,
 }
 
 impl CommitRoute {

@@ -11,6 +11,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::held::Held;
 use super::precheck::{AfterRefusal, Failed, Precheck};
+use super::questions::Questions;
 use crate::api::Committed;
 use crate::client::publish::decision::{Policy, lacks_exchange};
 use crate::client::publish::failure::{FailureReason, PublishFailure};
@@ -21,7 +22,6 @@ use crate::client::session::connections::Route;
 use crate::client::session::pool::Pool;
 use crate::client::topology::commit_route::{CommitRoute, Scope};
 use crate::client::topology::hold_for::HoldFor;
-use crate::client::topology::questions::Questions;
 use crate::error::{Closed, CommitError, Error};
 use crate::outcome::{FollowedBy, Returned};
 
@@ -41,10 +41,7 @@ pub(in crate::client) async fn is_needed_for_results(
     let mut questions = Questions::default();
     let mut route = CommitRoute::NoQuorum;
     for result in results.iter().flat_map(Held::publications) {
-        let of_result = client
-            .topology
-            .commit_route(result, Scope::Topology, &mut questions);
-        route = route.max(of_result.await);
+        route = route.max(questions.route(client, result, Scope::Topology).await);
         if route == CommitRoute::StatedQuorum {
             return true;
         }

@@ -3,10 +3,7 @@
 //! No method tells it. But RabbitMQ refuses the consumer argument `x-stream-offset` on a queue that
 //! is no stream, and names the type in that channel error.
 
-use std::sync::Arc;
-
 use amqp_codec::{MethodId, ShortStr};
-use tokio::time::{Instant, timeout};
 
 use super::Writer;
 use crate::api::Consume;
@@ -15,7 +12,6 @@ use crate::client::session::connections::Route;
 use crate::client::session::pool::Pool;
 use crate::client::session::quarantine::Suspect;
 use crate::client::topology::commit_route::{CommitRoute, Lookup, Scope, Unasked};
-use crate::client::topology::questions::Questions;
 use crate::client::topology::record::TypeAnswer;
 use crate::declare::{QueueType, StreamOffset};
 use crate::error::reason::{OtherQueue, Reason};
@@ -51,44 +47,22 @@ impl Writer {
         }
     }
 
-    /// Returns the route of a message. First asks about each of its queues whose type is unknown,
-    /// as far as `questions` allows. An answer lasts for the connection. Is cancel safe.
-    pub(in crate::client) async fn commit_route(
-        self: &Arc<Self>,
-        publication: &Publication,
-        scope: Scope,
-        questions: &mut Questions,
-    ) -> CommitRoute {
-        loop {
-            let Lookup { route, unasked } = self.look_up(publication, scope);
-            let Some(queue) = unasked else {
-                return route;
-            };
-            let deadline = self.connections.options.call_deadline();
-            let Some(within) = questions.admit(&queue, deadline) else {
-                return route;
-            };
-
-            // Other commits wait for their turn to ask, and the caller may not be polled meanwhile.
-            let writer = self.clone();
-            let began = Instant::now();
-            let ask = async move { timeout(within, writer.learn_type(&queue)).await };
-            _ = self.connections.runtime.spawn(ask).await;
-            questions.time_spent += began.elapsed();
-        }
-    }
-
     /// Returns the route of a message by the queues of the topology, and asks nothing.
     pub(in crate::client) fn known_commit_route(&self, publication: &Publication) -> CommitRoute {
-        self.look_up(publication, Scope::Topology).route
+        self.look_up_route(publication, Scope::Topology).route
     }
 
     /// Whether the route of a message is known, if the queues that it names count too.
     pub(in crate::client) fn knows_named_route(&self, publication: &Publication) -> bool {
-        self.look_up(publication, Scope::NamedQueues).route != CommitRoute::Unknown
+        self.look_up_route(publication, Scope::NamedQueues).route != CommitRoute::Unknown
     }
 
-    fn look_up(&self, publication: &Publication, scope: Scope) -> Lookup {
+    /// Returns the route of a message as far as it is known, and what to ask about next.
+    pub(in crate::client) fn look_up_route(
+        &self,
+        publication: &Publication,
+        scope: Scope,
+    ) -> Lookup {
         let routes = match scope {
             Scope::Topology => &self.commit_routes,
             Scope::NamedQueues => &self.named_routes,
@@ -99,7 +73,8 @@ impl Writer {
         })
     }
 
-    async fn learn_type(&self, queue: &Unasked) {
+    /// Asks unless the answer is known. An answer lasts for the connection.
+    pub(in crate::client) async fn learn_type(&self, queue: &Unasked) {
         let _turn = self.asking.lock().await;
         let name = queue.name();
         let has_answer = match queue {

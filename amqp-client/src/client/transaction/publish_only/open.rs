@@ -23,10 +23,10 @@ use crate::client::session::connections::Route;
 use crate::client::session::pool::{Pool, PublishChannel};
 use crate::client::topology::commit_route::{CommitRoute, Scope};
 use crate::client::topology::hold_for::HoldFor;
-use crate::client::topology::questions::Questions;
 use crate::client::transaction::confirmed::{self, WithConfirms};
 use crate::client::transaction::full_queues::{FullQueues, Part};
 use crate::client::transaction::held::Held;
+use crate::client::transaction::questions::Questions;
 use crate::client::transaction::uncommitted::Uncommitted;
 use crate::driver::{Patience, Yielding};
 use crate::error::{Closed, CommitError, Error, NotSent, UsageError};
@@ -131,7 +131,6 @@ impl Open {
 
     /// Returns the route of all messages together, if `new` joins them.
     async fn route_with(&mut self, client: &PublishState, new: &Publication) -> CommitRoute {
-        let topology = &client.topology;
         let is_second = self.sent.is_empty() && self.held.messages().len() == 1;
         let (earlier, scope) = match (self.commit_route, self.held.messages().front()) {
             _ if self.is_empty() => {
@@ -140,13 +139,13 @@ impl Open {
             }
             (CommitRoute::StatedQuorum, _) => return CommitRoute::StatedQuorum,
             (CommitRoute::Unknown, Some(first)) if is_second => {
-                let (first, scope) = (&first.publication, Scope::NamedQueues);
-                let route = topology.commit_route(first, scope, &mut self.questions);
+                let scope = Scope::NamedQueues;
+                let route = self.questions.route(client, &first.publication, scope);
                 (route.await, scope)
             }
             (route, _) => (route, Scope::NamedQueues),
         };
-        earlier.max(topology.commit_route(new, scope, &mut self.questions).await)
+        earlier.max(self.questions.route(client, new, scope).await)
     }
 
     /// Whether the kept messages and `further` ones get confirms, if all together have this route.
