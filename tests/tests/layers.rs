@@ -302,7 +302,16 @@ fn reply_texts_are_read_in_one_place() {
 #[test]
 fn folders_of_the_client_layer() {
     let layers = [
-        "health", "recovery", "parts", "rpc", "worker", "consume", "publish", "topology", "session",
+        "health",
+        "recovery",
+        "parts",
+        "rpc",
+        "worker",
+        "transaction",
+        "consume",
+        "publish",
+        "topology",
+        "session",
     ];
     let mut files = files_of("amqp-client");
     check(&files, &["client"], &layers);
@@ -310,6 +319,7 @@ fn folders_of_the_client_layer() {
     // An import that goes up by one step is found.
     let upward = [
         ("health/added", "crate::client::Client"),
+        ("consume/added", "crate::client::TxDelivery"),
         ("publish/added", "crate::client::Subscription"),
         ("metrics/added", "crate::client::session::pool::Pool"),
     ];

@@ -14,7 +14,7 @@ use super::publish::state::PublishState;
 use super::publish::warnings::Warnings;
 use super::session::connections::{Connections, Handle};
 use super::topology::writer::Writer;
-use super::transaction::publish_only::transaction::Transactions;
+use super::transaction::Transactions;
 use super::worker::health_problems::Problems;
 
 /// Does not keep the client open, because the recovery task holds it.

@@ -9,7 +9,7 @@ use tokio::runtime;
 /// Awaits a commit, which gets a flag. If the future is dropped after the commit has set that flag,
 /// a task goes on with it.
 /// Otherwise only a part of it might take effect, and a consumer's channel would have to close.
-pub(in crate::client) async fn finish_if_sent<F>(
+pub(super) async fn finish_if_sent<F>(
     runtime: runtime::Handle,
     commit: impl FnOnce(Arc<AtomicBool>) -> F,
 ) -> F::Output

@@ -16,16 +16,17 @@ use std::sync::Arc;
 
 use amqp_codec::ShortStr;
 
-pub(in crate::client) use self::gates::Gates;
+pub(super) use self::gates::Gates;
 use self::lengths::{Counts, Lengths};
 use self::room::{NoRoom, Room};
 use self::sizes::{Backlog, Sizes};
+use super::failed::Failed;
 use super::held::Held;
 use crate::client::publish::state::PublishState;
 use crate::client::session::pool::Pool;
 use crate::client::topology::facts::QueueFacts;
 use crate::declare::QueueType;
-use crate::error::{Error, OneLine};
+use crate::error::{CommitError, Error, OneLine};
 use crate::message::Publication;
 use crate::mutex::Mutex;
 use crate::proto::Behaviour;
@@ -37,23 +38,17 @@ type ByQueue<T> = BTreeMap<ShortStr<'static>, T>;
 
 /// What a subscription or a transaction keeps from commit to commit, on all its channels.
 #[derive(Default)]
-pub(in crate::client) struct FullQueues {
+pub(super) struct FullQueues {
     backlogs: ByQueue<Backlog>,
     lengths: Lengths,
 }
 
 /// Messages of a commit that pass or fail together, such as the results of one delivery.
 #[derive(Default)]
-pub(in crate::client) struct Part {
+pub(super) struct Part {
     /// Whether classic queues need no check, because the broker reports their refusals.
     skips_classic: bool,
     queues: ByQueue<(QueueFacts, Sizes)>,
-}
-
-/// The indices of the parts that have not passed, and the error of the first one.
-pub(in crate::client) struct Refusal {
-    pub(in crate::client) error: Error,
-    pub(in crate::client) parts: Vec<usize>,
 }
 
 impl Part {
@@ -92,7 +87,7 @@ impl Part {
         }
     }
 
-    pub(in crate::client) fn needs_room(&self) -> bool {
+    pub(super) fn needs_room(&self) -> bool {
         !self.queues.is_empty()
     }
 
@@ -117,13 +112,13 @@ impl Part {
 impl FullQueues {
     /// Checks a commit on the channel of `gates`, and counts it as sent if it passes. The room goes
     /// to the first parts, which can then be committed without the others.
-    pub(in crate::client) async fn check(
+    pub(super) async fn check(
         &mut self,
         client: &PublishState,
         pool: &Arc<Pool>,
         gates: &Mutex<Gates>,
         parts: &[Part],
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Failed> {
         let mut rooms: ByQueue<Result<Room, Error>> = self.rooms(client, pool, parts).await;
         let gates: &mut Gates = &mut gates.lock();
         for (queue, room) in &mut rooms {
@@ -131,18 +126,15 @@ impl FullQueues {
                 room.is_gate_open = gates.observe(queue, room);
             }
         }
-        let mut refusal: Option<Refusal> = None;
+        let mut failed: Option<Failed> = None;
         for (index, part) in parts.iter().enumerate() {
             if let Err(error) = part.take_room(&mut rooms) {
-                let parts: Vec<usize> = Vec::new();
-                refusal
-                    .get_or_insert(Refusal { error, parts })
-                    .parts
-                    .push(index);
+                let error = CommitError::not_sent(error);
+                failed.get_or_insert(error.into()).culprits.push(index);
             }
         }
-        if let Some(refusal) = refusal {
-            return Err(refusal);
+        if let Some(failed) = failed {
+            return Err(failed);
         }
         for (queue, room) in rooms {
             if let Ok(room) = room {

@@ -15,7 +15,7 @@ use crate::message::{IdOrigin, Publication};
 const MAX_SIZE: usize = 64 << 20;
 
 #[derive(Default)]
-pub(in crate::client) struct Held {
+pub(super) struct Held {
     messages: VecDeque<HeldMessage>,
     size: usize,
 }
@@ -57,7 +57,7 @@ impl Held {
         self.messages.is_empty()
     }
 
-    pub(in crate::client) fn publications(&self) -> impl Iterator<Item = &Publication> {
+    pub(super) fn publications(&self) -> impl Iterator<Item = &Publication> {
         self.messages.iter().map(|message| &message.publication)
     }
 
@@ -66,7 +66,7 @@ impl Held {
     }
 
     /// Sends the messages in their order, up to the first that fails.
-    pub(in crate::client) async fn send(
+    pub(super) async fn send(
         &self,
         client: &PublishState,
         channel: &PublishChannel<TxChannel>,

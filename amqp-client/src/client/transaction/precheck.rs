@@ -2,24 +2,22 @@
 //!
 //! The messages before a refused one would stay in their queues, and again with each attempt. So
 //! the client asks first: whether a new exchange exists, whether it, a new size or a user id is allowed,
-//! whether it takes a property that it is known to refuse, whatever it has refused before, and whether a queue with a stated limit has room.
+//! whether it takes a property that it is known to refuse, and whatever it has refused before.
 
 mod refusable;
 mod trial;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_codec::{ReplyCode, ShortStr};
 
 use self::trial::Trial;
-use super::full_queues::{FullQueues, Gates, Part, Refusal};
+use super::failed::Failed;
 use super::held::Held;
 use crate::client::backoff::Backoff;
 use crate::client::broker_errors::{ErrorClass, transaction_limit};
 use crate::client::publish::failure::NotSentReason;
-use crate::client::publish::state::PublishState;
 use crate::client::session::pool::Pool;
 use crate::client::topology::hold_for::HoldFor;
 use crate::client::topology::writer::Writer;
@@ -33,7 +31,7 @@ const MAX_EXCHANGES: usize = 1024;
 const DEFAULT_TRANSACTION_LIMIT: usize = 10_000;
 
 /// What a subscription, or all transactions of a client, have learned about their messages.
-pub(in crate::client) struct Precheck(Mutex<Learned>);
+pub(super) struct Precheck(Mutex<Learned>);
 
 struct Learned {
     exchanges: BTreeMap<ShortStr<'static>, Exchange>,
@@ -47,7 +45,6 @@ struct Learned {
     largest: usize,
     user_id: Option<ShortStr<'static>>,
     transaction_limit: usize,
-    full_queues: FullQueues,
     backoff: Backoff,
 }
 
@@ -62,8 +59,8 @@ enum Exchange {
 
 /// What it would cost if the broker refused a message of a commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::client) enum AfterRefusal {
-    /// A single message with a confirm is its own trial.
+pub(super) enum AfterRefusal {
+    /// A single message with a confirm is its own trial, and so is a transaction without acks.
     NothingLost,
     /// The channel of a consumer closes.
     DeliveriesRequeued,
@@ -71,29 +68,8 @@ pub(in crate::client) enum AfterRefusal {
     EarlierStored,
 }
 
-/// A commit that has failed, and the indices of the deliveries whose results were refused.
-pub(in crate::client) struct Failed {
-    pub(in crate::client) error: CommitError,
-    pub(in crate::client) culprits: Vec<usize>,
-}
-
-impl From<CommitError> for Failed {
-    fn from(error: CommitError) -> Self {
-        Failed {
-            error,
-            culprits: Vec::new(),
-        }
-    }
-}
-
-impl From<Failed> for CommitError {
-    fn from(failed: Failed) -> Self {
-        failed.error
-    }
-}
-
 impl Precheck {
-    pub(in crate::client) fn new() -> Self {
+    pub(super) fn new() -> Self {
         Precheck(Mutex::new(Learned {
             exchanges: BTreeMap::new(),
             doubts_messages: false,
@@ -102,13 +78,12 @@ impl Precheck {
             largest: 0,
             user_id: None,
             transaction_limit: DEFAULT_TRANSACTION_LIMIT,
-            full_queues: FullQueues::default(),
             backoff: Backoff::steady(),
         }))
     }
 
     /// How long a delivery waits whose result was refused.
-    pub(in crate::client) fn next_pause(&self) -> Duration {
+    pub(super) fn next_pause(&self) -> Duration {
         self.0.lock().backoff.next()
     }
 
@@ -121,37 +96,8 @@ impl Precheck {
         self.0.lock().backoff.reset();
     }
 
-    /// Fails if a queue is known to be full. Its nacks would hold up the subscription until the
-    /// deadline, and the other results would be stored again with each redelivery.
-    pub(in crate::client) async fn look_for_room(
-        &self,
-        client: &PublishState,
-        pool: &Arc<Pool>,
-        gates: &Mutex<Gates>,
-        results: &[Held],
-    ) -> Result<(), Failed> {
-        if !client.topology.has_rejecting_queue() {
-            return Ok(());
-        }
-        let parts = Vec::from_iter(results.iter().map(|held| Part::of(client, held)));
-        if !parts.iter().any(Part::needs_room) {
-            return Ok(());
-        }
-        let mut queues: FullQueues = std::mem::take(&mut self.0.lock().full_queues);
-        let checked: Result<(), Refusal> = queues.check(client, pool, gates, &parts).await;
-        if checked.is_ok() {
-            self.note_success();
-        }
-        // What another commit has left there may have a channel, which closes outside of the lock.
-        std::mem::swap(&mut self.0.lock().full_queues, &mut queues);
-        checked.map_err(|refusal| Failed {
-            error: CommitError::not_sent(refusal.error),
-            culprits: refusal.parts,
-        })
-    }
-
     /// Checks the results of each delivery of a commit.
-    pub(in crate::client) async fn run(
+    pub(super) async fn run(
         &self,
         pool: &Pool,
         topology: &Writer,
@@ -191,12 +137,7 @@ impl Precheck {
     }
 
     /// Notes that the broker has closed a channel during the commit of these results.
-    pub(in crate::client) fn learn(
-        &self,
-        closed: &Closed,
-        results: &[Held],
-        after_refusal: AfterRefusal,
-    ) {
+    pub(super) fn learn(&self, closed: &Closed, results: &[Held], after_refusal: AfterRefusal) {
         if !closed.is_about_a_publish() {
             return;
         }

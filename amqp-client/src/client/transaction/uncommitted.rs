@@ -26,13 +26,13 @@ const MAX_DESTINATIONS: usize = 256;
 
 /// The exchanges and routing keys of the messages since the last commit.
 #[derive(Default)]
-pub(in crate::client) struct Uncommitted {
+pub(super) struct Uncommitted {
     all: FxHashSet<(ShortStr<'static>, ShortStr<'static>)>,
     last: LastDestination<()>,
 }
 
 impl Uncommitted {
-    pub(in crate::client) fn add(&mut self, publication: &Publication) {
+    pub(super) fn add(&mut self, publication: &Publication) {
         if self.last.get(publication).is_none() && self.all.len() < MAX_DESTINATIONS {
             self.last.set(publication, ());
             let exchange = publication.exchange.clone();
@@ -44,7 +44,7 @@ impl Uncommitted {
         self.all.is_empty()
     }
 
-    pub(in crate::client) fn committed(self, client: &PublishState, committed: &Committed) {
+    pub(super) fn committed(self, client: &PublishState, committed: &Committed) {
         for (exchange, key) in &self.all {
             settle(client, (exchange, key), Ok(()));
         }
@@ -60,7 +60,7 @@ impl Uncommitted {
     }
 
     /// Notes that the channel of the transaction has ended.
-    pub(in crate::client) fn failed(&self, client: &PublishState, closed: &Arc<Closed>) {
+    pub(super) fn failed(&self, client: &PublishState, closed: &Arc<Closed>) {
         let used = || self.all.iter().map(|(name, _)| name.clone()).collect();
         let missing = missed_exchanges(closed, used);
         for (exchange, key) in &self.all {
@@ -74,7 +74,7 @@ impl Uncommitted {
 }
 
 /// Logs and counts each returned message as a publish that has failed.
-pub(in crate::client) fn report_returned(client: &PublishState, committed: &Committed) {
+pub(super) fn report_returned(client: &PublishState, committed: &Committed) {
     for returned in &committed.returned {
         let mut record = PublishRecord::new(&client.recorder, &returned.publication);
         record.failed(&FailureReason::unroutable(returned), &returned.publication);

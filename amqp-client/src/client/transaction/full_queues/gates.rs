@@ -21,7 +21,7 @@ use super::{ByQueue, MAX_QUEUES};
 
 /// The gates of one channel, or of several that count as one.
 #[derive(Default)]
-pub(in crate::client) struct Gates {
+pub(in crate::client::transaction) struct Gates {
     /// The queue that the channel consumes.
     consumed: Option<ShortStr<'static>>,
     gates: ByQueue<Gate>,
@@ -40,7 +40,7 @@ enum Gate {
 }
 
 impl Gates {
-    pub(in crate::client) fn of_consumer(queue: ShortStr<'static>) -> Self {
+    pub(in crate::client::transaction) fn of_consumer(queue: ShortStr<'static>) -> Self {
         Gates {
             consumed: Some(queue),
             ..Gates::default()

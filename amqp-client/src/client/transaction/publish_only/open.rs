@@ -1,8 +1,8 @@
 //! What a `Transaction` has published since its last commit.
 //!
 //! A message normally goes to a channel in transaction mode at once. From the first one that
-//! [needs a confirm](confirmed), the client keeps the messages instead. At the commit they follow
-//! the others, so each queue gets its messages in order.
+//! [needs a confirm](crate::client::transaction::confirmed), the client keeps the messages instead.
+//! At the commit they follow the others, so each queue gets its messages in order.
 //!
 //! Two kinds of message need a confirm only for the time being: one on an unknown route until a
 //! second follows, and those for a quorum queue that is not stated until there are too many to keep.
@@ -11,25 +11,20 @@
 
 use std::future::{poll_fn, ready};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::transaction::{Transactions, warn_if_no_rollback};
 use crate::api::{Committed, TxChannel};
-use crate::client::publish::decision::Policy;
 use crate::client::publish::failure::{FailureReason, NotSentReason};
-use crate::client::publish::publisher::Publisher;
 use crate::client::publish::state::PublishState;
 use crate::client::session::connections::Route;
 use crate::client::session::pool::{Pool, PublishChannel};
 use crate::client::topology::commit_route::{CommitRoute, Scope};
 use crate::client::topology::hold_for::HoldFor;
-use crate::client::transaction::confirmed::{self, WithConfirms};
-use crate::client::transaction::full_queues::{FullQueues, Part};
+use crate::client::transaction::earlier::Earlier;
 use crate::client::transaction::held::Held;
+use crate::client::transaction::no_rollback::warn_if_no_rollback;
 use crate::client::transaction::questions::Questions;
-use crate::client::transaction::uncommitted::Uncommitted;
 use crate::driver::{Patience, Yielding};
-use crate::error::{Closed, CommitError, Error, NotSent, UsageError};
+use crate::error::{Closed, CommitError, Error, NotSent};
 use crate::message::{IdOrigin, Publication};
 use crate::proto::Behaviour;
 
@@ -39,26 +34,15 @@ pub(super) struct Open {
     pub(super) channel: Option<PublishChannel<TxChannel>>,
     pub(super) route: Route<'static>,
     broker: Behaviour,
-    pool: Arc<Pool>,
-    /// The messages that the channel has sent.
-    sent: Uncommitted,
-    /// Those of them that are for queues which may be full.
-    limited: Part,
+    pub(super) pool: Arc<Pool>,
+    pub(super) earlier: Earlier,
     /// The messages that wait for the commit, for a confirm or because the broker may not roll back.
-    held: Held,
+    pub(super) held: Held,
     /// The route of all messages together.
-    commit_route: CommitRoute,
+    pub(super) commit_route: CommitRoute,
     questions: Questions,
     /// Whether there have been too many messages to keep.
     is_too_large: bool,
-}
-
-/// A commit owns its state, because it can go on without its caller.
-pub(super) struct Commit {
-    pub(super) publisher: Publisher,
-    pub(super) shared: Arc<Transactions>,
-    pub(super) open: Open,
-    pub(super) full_queues: FullQueues,
 }
 
 impl Open {
@@ -78,8 +62,7 @@ impl Open {
             route,
             broker,
             pool,
-            sent: Uncommitted::default(),
-            limited: Part::without_acks(broker),
+            earlier: Earlier::new(broker),
             held: Held::default(),
             commit_route: CommitRoute::default(),
             questions: Questions::default(),
@@ -90,14 +73,14 @@ impl Open {
     /// Leaves the channel to the next transaction, unless closing it has to discard messages.
     pub(super) fn release_channel(&mut self) {
         if let Some(channel) = self.channel.take()
-            && self.sent.is_empty()
+            && self.earlier.is_empty()
         {
             self.pool.give_back_tx(channel);
         }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.sent.is_empty() && self.held.is_empty()
+        self.earlier.is_empty() && self.held.is_empty()
     }
 
     /// Whether the channel of the last transaction can take the next one.
@@ -105,7 +88,7 @@ impl Open {
         self.route == route && self.channel.is_some() && self.close_reason().is_none()
     }
 
-    fn close_reason(&self) -> Option<Arc<Closed>> {
+    pub(super) fn close_reason(&self) -> Option<Arc<Closed>> {
         self.channel.as_ref()?.close_reason()
     }
 
@@ -131,7 +114,7 @@ impl Open {
 
     /// Returns the route of all messages together, if `new` joins them.
     async fn route_with(&mut self, client: &PublishState, new: &Publication) -> CommitRoute {
-        let is_second = self.sent.is_empty() && self.held.messages().len() == 1;
+        let is_second = self.earlier.is_empty() && self.held.messages().len() == 1;
         let (earlier, scope) = match (self.commit_route, self.held.messages().front()) {
             _ if self.is_empty() => {
                 self.questions = Questions::default();
@@ -149,11 +132,11 @@ impl Open {
     }
 
     /// Whether the kept messages and `further` ones get confirms, if all together have this route.
-    fn needs_confirms(&self, route: CommitRoute, further: usize) -> bool {
+    pub(super) fn needs_confirms(&self, route: CommitRoute, further: usize) -> bool {
         match route {
             CommitRoute::NoQuorum => false,
             CommitRoute::Unknown => {
-                self.sent.is_empty() && self.held.messages().len() + further == 1
+                self.earlier.is_empty() && self.held.messages().len() + further == 1
             }
             CommitRoute::AnsweredQuorum => !self.is_too_large,
             CommitRoute::StatedQuorum => true,
@@ -180,13 +163,11 @@ impl Open {
 
         while let Some(first) = self.held.messages().front() {
             first.send(client, channel).await?;
-            self.sent.add(&first.publication);
-            self.limited.add(client, &first.publication);
+            self.earlier.add(client, &first.publication);
             self.held.remove_first();
         }
         (client.send_unconfirmed(channel, publication, HoldFor::Missing)).await?;
-        self.sent.add(publication);
-        self.limited.add(client, publication);
+        self.earlier.add(client, publication);
         Ok(())
     }
 
@@ -240,7 +221,7 @@ impl Open {
             return reason;
         };
         // The caller may roll back, and never commit.
-        self.sent.failed(client, &closed);
+        self.earlier.destinations.failed(client, &closed);
         let text = "the transaction was lost with its connection".to_owned();
         FailureReason::NotSent(match client.connections.pool_now() {
             Some(_) => NotSentReason::NoChannel(Arc::new(Error::closed_because(text, &closed))),
@@ -248,125 +229,30 @@ impl Open {
         })
     }
 
-    /// Sends `held` on the channel too, and commits it.
-    async fn commit(
+    /// Sends `parts` on the channel too, and commits it.
+    pub(super) async fn commit(
         &mut self,
         client: &PublishState,
-        held: &Held,
+        parts: &[Held],
     ) -> Result<Committed, CommitError> {
         let Some(channel) = &mut self.channel else {
             return Ok(Committed::default());
         };
-        for publication in held.publications() {
+        for publication in parts.iter().flat_map(Held::publications) {
             channel
                 .check(publication)
                 .map_err(CommitError::NotCommitted)?;
-            self.sent.add(publication);
+            self.earlier.destinations.add(publication);
         }
-        let sent = held.send(client, channel).await;
-        sent.map_err(|failure| CommitError::unknown(Error::other(failure)))?;
+        for held in parts {
+            let sent = held.send(client, channel).await;
+            sent.map_err(|failure| CommitError::unknown(Error::other(failure)))?;
+        }
 
         let committed = channel.commit().await?;
         channel.note_success();
-        std::mem::take(&mut self.sent).committed(client, &committed);
+        let earlier = std::mem::replace(&mut self.earlier, Earlier::new(self.broker));
+        earlier.destinations.committed(client, &committed);
         Ok(committed)
-    }
-}
-
-impl Commit {
-    /// Sets `is_sent` at the moment from which a drop of the future would leave a part undone.
-    pub(super) async fn run(&mut self, is_sent: &AtomicBool) -> Result<Committed, CommitError> {
-        let open = &mut self.open;
-        // A later message may have failed for that reason, and the first must not go on without it.
-        if open.commit_route == CommitRoute::Unknown
-            && open.sent.is_empty()
-            && !open.pool.connection.is_open()
-        {
-            let closed = open.pool.connection.closed().await;
-            return Err(CommitError::NotCommitted(UsageError::ConnectionClosed(
-                closed,
-            )));
-        }
-
-        let is_kept_for_confirms =
-            !open.held.is_empty() && open.needs_confirms(open.commit_route, 0);
-        let held = [std::mem::take(&mut open.held)];
-        let needs_confirms = is_kept_for_confirms
-            || open.channel.is_none()
-            || confirmed::exceeds_transaction(&self.shared.precheck, &held);
-        let result = match needs_confirms {
-            true => Box::pin(self.with_confirms(&held, is_sent)).await,
-            false => self.in_transaction(&held[0]).await,
-        };
-        if let (Err(_), Some(closed)) = (&result, self.open.close_reason()) {
-            self.open.sent.failed(&self.publisher.client, &closed);
-        }
-        result
-    }
-
-    async fn in_transaction(&mut self, held: &Held) -> Result<Committed, CommitError> {
-        self.look_for_room(held).await?;
-        self.open.commit(&self.publisher.client, held).await
-    }
-
-    async fn with_confirms(
-        &mut self,
-        held: &[Held; 1],
-        is_sent: &AtomicBool,
-    ) -> Result<Committed, CommitError> {
-        let _delays_close = self.shared.running.subscribe();
-        let has_earlier = !self.open.sent.is_empty();
-        if !has_earlier {
-            self.open.release_channel();
-        }
-        let publisher = self.publisher.clone();
-        let shared = self.shared.clone();
-        let commit = WithConfirms {
-            publisher: &publisher,
-            precheck: &shared.precheck,
-            parts: held,
-            has_earlier,
-        };
-        self.open.pool = commit.check().await?;
-        self.look_for_room(&held[0]).await?;
-
-        is_sent.store(true, Ordering::Relaxed);
-        let mut committed = (self.open.commit(&self.publisher.client, &Held::default())).await?;
-        self.open.channel = None;
-        let rest = commit.send(self.policy(&held[0]), None).await;
-        let rest = rest.map_err(|failed| match has_earlier {
-            true => failed.error.after_partial_effect(),
-            false => failed.error,
-        })?;
-        committed.returned.extend(rest.returned);
-        Ok(committed)
-    }
-
-    /// The publisher judges a route by the topology alone, so it would not repeat a message that a
-    /// named queue has rejected.
-    fn policy(&self, held: &Held) -> Policy {
-        let topology = &self.publisher.client.topology;
-        let is_known = |message| topology.knows_named_route(message);
-        match self.open.commit_route {
-            CommitRoute::AnsweredQuorum if held.publications().all(is_known) => {
-                Policy::COMMIT_ON_KNOWN_ROUTES
-            }
-            _ => Policy::COMMIT,
-        }
-    }
-
-    async fn look_for_room(&mut self, held: &Held) -> Result<(), CommitError> {
-        let client = &self.publisher.client;
-        let open = &mut self.open;
-        let sent = std::mem::replace(&mut open.limited, Part::without_acks(open.broker));
-        let parts = [sent, Part::of(client, held)];
-        let gates = &self.shared.gates;
-        match (self.full_queues.check(client, &open.pool, gates, &parts)).await {
-            // The commit itself reports a channel that has ended.
-            Err(refusal) if open.close_reason().is_none() => {
-                Err(CommitError::not_sent(refusal.error))
-            }
-            Ok(()) | Err(_) => Ok(()),
-        }
     }
 }

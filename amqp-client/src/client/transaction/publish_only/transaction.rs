@@ -1,33 +1,29 @@
 //! Publishing in a transaction.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 
 use amqp_codec::{ShortStr, TooLong};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::open::{Commit, Open};
-use crate::api::{Channel, Committed};
+use super::PublishOnly;
+use super::open::Open;
+use crate::api::Committed;
 use crate::client::publish::attempts::Attempts;
 use crate::client::publish::decision::Policy;
-use crate::client::publish::failure::{
-    FailureReason, Invalid, PublishFailure, check_names, publication,
-};
+use crate::client::publish::failure::{FailureReason, PublishFailure, check_names, publication};
 use crate::client::publish::outcomes::PublishRecord;
 use crate::client::publish::prepare::{Defaults, id_origin};
 use crate::client::publish::publisher::Publisher;
-use crate::client::publish::state::PublishState;
 use crate::client::session::connections::Route;
 use crate::client::transaction::finish_on_drop::finish_if_sent;
 use crate::client::transaction::full_queues::{FullQueues, Gates};
-use crate::client::transaction::held::Held;
 use crate::client::transaction::precheck::Precheck;
 use crate::client::transaction::uncommitted::report_returned;
-use crate::error::{CommitError, NotSent};
+use crate::error::CommitError;
 use crate::message::{IdOrigin, Message, Publication};
 use crate::mutex::Mutex;
-use crate::proto::Behaviour;
 
 /// A broker transaction, whose messages wait for its commit. Returned by
 /// [`Client::transaction`](crate::client::Client::transaction).
@@ -206,7 +202,7 @@ impl Transaction {
         let Some(open) = self.open.take_if(|open| !open.is_empty()) else {
             return Ok(Committed::default());
         };
-        let mut commit = Commit {
+        let mut commit = PublishOnly {
             publisher: self.publisher.clone(),
             shared: self.shared.clone(),
             open,
@@ -237,40 +233,6 @@ impl Transaction {
             open.release_channel();
         }
         self.full_queues.start_over();
-    }
-}
-
-/// Adds a message to `held`, for the transaction that settles a delivery of `channel`. The message is mandatory, because
-/// that delivery does not come again.
-pub(in crate::client) fn hold_for_ack(
-    client: &PublishState,
-    (channel, broker): (&Channel, Behaviour),
-    held: &mut Held,
-    (mut publication, invalid): (Publication, Invalid),
-) -> Result<(), PublishFailure> {
-    let origin: IdOrigin = id_origin(&publication.message);
-    Defaults::CONFIRMED.prepare(client, &mut publication);
-    let record = PublishRecord::new(&client.recorder, &publication);
-    let added: Result<(), FailureReason> = check_names(invalid).and_then(|()| {
-        warn_if_no_rollback(broker);
-        let checked = channel.check(&publication).map_err(NotSent::Usage);
-        match checked.map_err(FailureReason::from) {
-            Err(reason @ FailureReason::Invalid(_)) => Err(reason),
-            // The commit reports a channel that has ended.
-            Ok(()) | Err(_) => held.check_room(),
-        }
-    });
-    held.push(record.end_unconfirmed(added, publication)?, origin);
-    Ok(())
-}
-
-/// Warns once about a broker that may have no transactions.
-pub(super) fn warn_if_no_rollback(broker: Behaviour) {
-    static HAS_WARNED: AtomicBool = AtomicBool::new(false);
-    if !broker.rolls_back && !HAS_WARNED.swap(true, Ordering::Relaxed) {
-        tracing::warn!(
-            "this broker may only pretend to have transactions, so a commit can succeed without its messages: use a Publisher, or ConnectOptions::broker"
-        );
     }
 }
 

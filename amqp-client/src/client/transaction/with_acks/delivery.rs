@@ -9,22 +9,27 @@ use std::time::Duration;
 use amqp_codec::{ShortStr, TooLong};
 use tokio::runtime;
 
-use super::hand_back::revocation_of;
+use super::memory::{ChannelMemory, Memory};
 use super::pauses::backoff_for;
+use super::{WithAcks, check_deliveries};
 use crate::api::Committed;
 use crate::client::consume::build_copy::{self, Target};
-use crate::client::consume::committer::{Committer, Results};
+use crate::client::consume::committer::Committer;
 use crate::client::consume::delivery::{Delivery, Verdict};
 use crate::client::consume::shared_state::Source;
-use crate::client::publish::failure::{PublishFailure, publication};
+use crate::client::publish::failure::{
+    FailureReason, Invalid, PublishFailure, check_names, publication,
+};
+use crate::client::publish::outcomes::PublishRecord;
+use crate::client::publish::prepare::{Defaults, id_origin};
 use crate::client::publish::publisher::Publisher;
+use crate::client::transaction::failed::Failed;
 use crate::client::transaction::finish_on_drop::finish_if_sent;
 use crate::client::transaction::held::Held;
-use crate::client::transaction::precheck::{Failed, Precheck};
-use crate::client::transaction::publish_only::transaction::hold_for_ack;
+use crate::client::transaction::no_rollback::warn_if_no_rollback;
 use crate::client::transaction::uncommitted::report_returned;
-use crate::error::{CommitError, UsageError};
-use crate::message::Message;
+use crate::error::{CommitError, NotSent, UsageError};
+use crate::message::{Message, Publication};
 use crate::proto;
 
 /// The least time for which the other deliveries go ahead without one whose result has failed, and
@@ -44,7 +49,7 @@ pub struct TxDelivery {
     pub(super) source: Arc<Source>,
     pub(super) committer: Arc<Committer>,
     pub(super) publisher: Publisher,
-    precheck: Arc<Precheck>,
+    pub(super) memory: Arc<ChannelMemory>,
     messages: Held,
 }
 
@@ -53,18 +58,19 @@ impl TxDelivery {
     pub(super) fn new(
         delivery: Delivery,
         publisher: &Publisher,
-        precheck: &Arc<Precheck>,
+        memory: &mut Memory,
     ) -> Option<Self> {
         let source: Arc<Source> = delivery
             .source()
             .filter(|_| !delivery.is_from_stream())?
             .clone();
+        let committer = source.committer.clone()?;
         Some(TxDelivery {
+            memory: memory.of_channel(&committer),
             delivery,
-            committer: source.committer.clone()?,
+            committer,
             source,
             publisher: publisher.clone(),
-            precheck: precheck.clone(),
             messages: Held::default(),
         })
     }
@@ -88,12 +94,34 @@ impl TxDelivery {
         K: TryInto<ShortStr<'k>>,
         TooLong: From<E::Error> + From<K::Error>,
     {
-        hold_for_ack(
-            &self.publisher.client,
-            (&self.source.channel, self.source.broker),
-            &mut self.messages,
-            publication(exchange, routing_key, message),
-        )
+        self.hold(publication(exchange, routing_key, message))
+    }
+
+    /// The message is mandatory, because its delivery does not come again.
+    fn hold(
+        &mut self,
+        (mut publication, invalid): (Publication, Invalid),
+    ) -> Result<(), PublishFailure> {
+        let client = &self.publisher.client;
+        let origin = id_origin(&publication.message);
+        Defaults::CONFIRMED.prepare(client, &mut publication);
+        let record = PublishRecord::new(&client.recorder, &publication);
+        let added = check_names(invalid).and_then(|()| {
+            warn_if_no_rollback(self.source.broker);
+            let checked = self
+                .source
+                .channel
+                .check(&publication)
+                .map_err(NotSent::Usage);
+            match checked.map_err(FailureReason::from) {
+                Err(reason @ FailureReason::Invalid(_)) => Err(reason),
+                // The commit reports a channel that has ended.
+                Ok(()) | Err(_) => self.messages.check_room(),
+            }
+        });
+        self.messages
+            .push(record.end_unconfirmed(added, publication)?, origin);
+        Ok(())
     }
 
     /// Sends the publishes of this delivery, and settles it with `verdict`, in one transaction. The publishes take effect
@@ -176,8 +204,7 @@ async fn commit(
     let Some((first, _)) = all.first() else {
         return Ok(Committed::default());
     };
-    let check = || all.iter().try_for_each(|(delivery, _)| delivery.check());
-    if let Err(error) = check() {
+    if let Err(error) = check_deliveries(&all) {
         return Err(put_back(
             all,
             &messages,
@@ -191,26 +218,11 @@ async fn commit(
         let error = CommitError::NotCommitted(UsageError::ForeignDeliveryTag);
         return Err(put_back(all, &messages, error.into()));
     }
-    let settle = || {
-        all.iter().try_for_each(|(it, verdict)| {
-            let is_in_time: bool = it.delivery.send(*verdict);
-            is_in_time.then_some(()).ok_or_else(|| it.taken_back())
-        })
-    };
-    let publisher = &first.publisher;
-    let results = Results {
-        publisher,
-        precheck: &first.precheck,
-        messages: &messages,
-        channel: &first.source.channel,
-        is_revoked: revocation_of(&all),
-        is_sent: &is_sent,
-    };
-    let committed: Committed = match first.committer.commit(results, check, settle).await {
+    let committed = match WithAcks::run(&all, first, &messages, &is_sent).await {
         Ok(committed) => committed,
         Err(failed) => return Err(put_back(all, &messages, failed)),
     };
-    report_returned(&publisher.client, &committed);
+    report_returned(&first.publisher.client, &committed);
     for (it, verdict) in &all {
         it.delivery.settle_by(*verdict, |_| true);
     }
@@ -234,7 +246,7 @@ fn put_back(
 
     let pause = match all.first() {
         Some(_) if culprits.is_empty() => Duration::ZERO,
-        Some((first, _)) if has_no_effect => first.precheck.next_pause(),
+        Some((first, _)) if has_no_effect => first.memory.subscription.precheck.next_pause(),
         Some((first, _)) => {
             let topology = &first.publisher.client.topology;
             let failed = Vec::from_iter(culprits.iter().filter_map(|index| {
@@ -244,7 +256,7 @@ fn put_back(
                     backoff_for(results.get(*index)?, topology),
                 ))
             }));
-            first.committer.pauses.lock().next(failed.into_iter())
+            first.memory.pauses.lock().next(failed.into_iter())
         }
         None => Duration::ZERO,
     };

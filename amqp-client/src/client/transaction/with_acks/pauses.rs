@@ -17,7 +17,7 @@ const MEMORY: Duration = Duration::from_secs(120);
 
 /// By the number of the delivery tag.
 #[derive(Default)]
-pub(in crate::client) struct Pauses(HashMap<u64, Pause>);
+pub(super) struct Pauses(HashMap<u64, Pause>);
 
 struct Pause {
     backoff: Backoff,

@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 use futures_core::Stream;
 
 use super::delivery::TxDelivery;
+use super::memory::Memory;
 use crate::api::{Canceller, Consume};
 use crate::client::consume::client_context::ClientContext;
 use crate::client::consume::state::WhoAcks;
@@ -15,7 +16,6 @@ use crate::client::consume::stream::IsStream;
 use crate::client::consume::subscription::Subscription;
 use crate::client::publish::publisher::Publisher;
 use crate::client::session::connections::Handle;
-use crate::client::transaction::precheck::Precheck;
 use crate::error::Error;
 
 const NO_STREAM: &str =
@@ -37,7 +37,7 @@ const NEEDS_ACKS: &str =
 pub struct TxSubscription {
     subscription: Subscription,
     publisher: Publisher,
-    precheck: Arc<Precheck>,
+    memory: Memory,
 }
 
 impl TxSubscription {
@@ -58,7 +58,7 @@ impl TxSubscription {
         Ok(TxSubscription {
             subscription,
             publisher,
-            precheck: Arc::new(Precheck::new()),
+            memory: Memory::new(),
         })
     }
 
@@ -96,8 +96,8 @@ impl Stream for TxSubscription {
         let Some(delivery) = ready!(Pin::new(&mut self.subscription).poll_next(cx)) else {
             return Poll::Ready(None);
         };
-        let delivery: Option<TxDelivery> =
-            TxDelivery::new(delivery, &self.publisher, &self.precheck);
+        let this = &mut *self;
+        let delivery = TxDelivery::new(delivery, &this.publisher, &mut this.memory);
         if delivery.is_none() {
             self.subscription.fail(Error::other(NO_STREAM));
         }

@@ -17,7 +17,7 @@ use crate::message::IdOrigin;
 use crate::outcome::Returned;
 
 /// Takes each result that gets a confirm out of `returned`. `channel` is that of the transaction.
-pub(in crate::client) async fn send_after_repair(
+pub(super) async fn send_after_repair(
     publisher: &Publisher,
     channel: &Channel,
     returned: &mut Vec<Returned>,
