@@ -10,16 +10,19 @@
 //! | [`failed_save`] | a message that waits in an outage, and has failed too often for that |
 //! | [`giving_up`] | a message that the worker will not handle, or that the broker has taken back |
 //! | [`streams`] | a message that no other consumer would get |
+//! | [`tx_control`] | a message that a commit settles |
 
 mod failed_save;
 mod giving_up;
 mod slow_calls;
 mod streams;
+mod tx_control;
 
 use std::future::pending;
 use std::sync::Arc;
 
 pub(in crate::client) use self::failed_save::FailedSave;
+pub(in crate::client) use self::tx_control::TxControl;
 use super::delivery::{Delivery, Received};
 use super::shared_state::Source;
 use super::state::{DeliveryEvent, PrefetchEvent, Treatment};

@@ -18,7 +18,7 @@ impl Control<'_> {
 
     /// Leaves the message to the end of its consumer, which saves a copy, if the queue would drop
     /// the message at a requeue, or has just dropped it. The delivery then counts as requeued.
-    pub(in crate::client) fn save_if_requeue_drops(self) {
+    pub(super) fn save_if_requeue_drops(self) {
         let Some((received, source)) = self.received() else {
             return;
         };

@@ -9,13 +9,13 @@ use tokio::time::Instant;
 
 use super::SharedState;
 use crate::api::{self, Channel, Consume, Consumer};
+use crate::client::consume::committer::Committer;
 use crate::client::consume::saved_copy::SavedCopy;
 use crate::client::consume::state::{
     Cancel, ConsumerKey, Decision, DeliveryEvent, DeliveryLimit, Event, NewConsumer, Reason,
     Redelivered, Situation, SubscriptionState,
 };
 use crate::client::consume::stream::Track;
-use crate::client::consume::tx::committer::Committer;
 use crate::client::topology::facts::QueueFacts;
 use crate::error::{Closed, Initiator};
 use crate::mutex::Mutex;

@@ -6,18 +6,18 @@
 use tokio::time::Instant;
 use tracing::Span;
 
-use super::decision::Policy;
-use super::held::HeldMessage;
-use super::prepare::is_delayed;
-use super::publisher::Publisher;
 use crate::api::Channel;
+use crate::client::publish::decision::Policy;
+use crate::client::publish::held_message::HeldMessage;
+use crate::client::publish::prepare::is_delayed;
+use crate::client::publish::publisher::Publisher;
 use crate::client::topology::hold_for::HoldFor;
 use crate::client::topology::plan::returns::ReturnedRoute;
 use crate::message::IdOrigin;
 use crate::outcome::Returned;
 
 /// Takes each result that gets a confirm out of `returned`. `channel` is that of the transaction.
-pub(in crate::client) async fn send_after_repair(
+pub(super) async fn send_after_repair(
     publisher: &Publisher,
     channel: &Channel,
     returned: &mut Vec<Returned>,

@@ -1,5 +1,5 @@
 //! Turns the end of a transaction into an outcome for each of its messages, so that the same
-//! [decision](super::decision) follows as after a confirm.
+//! [decision](crate::client::publish::decision) follows as after a confirm.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,13 +8,14 @@ use amqp_codec::ShortStr;
 use rustc_hash::FxHashSet;
 use tokio::time::Instant;
 
-use super::attempts::{Attempts, Destination};
-use super::decision::{Neighbours, Policy};
-use super::failure::FailureReason;
-use super::outcomes::PublishRecord;
-use super::state::PublishState;
 use crate::api::Committed;
 use crate::client::broker_errors::missed_exchanges;
+use crate::client::publish::attempts::{Attempts, Destination};
+use crate::client::publish::decision::{Neighbours, Policy};
+use crate::client::publish::failure::FailureReason;
+use crate::client::publish::outcomes::PublishRecord;
+use crate::client::publish::state::PublishState;
+use crate::client::topology::last_destination::LastDestination;
 use crate::error::Closed;
 use crate::message::Publication;
 use crate::outcome::UnknownReason;
@@ -25,20 +26,17 @@ const MAX_DESTINATIONS: usize = 256;
 
 /// The exchanges and routing keys of the messages since the last commit.
 #[derive(Default)]
-pub(in crate::client) struct Uncommitted {
+pub(super) struct Uncommitted {
     all: FxHashSet<(ShortStr<'static>, ShortStr<'static>)>,
-    /// Most messages have the destination of the one before, which needs no hash.
-    last: Option<(ShortStr<'static>, ShortStr<'static>)>,
+    last: LastDestination<()>,
 }
 
 impl Uncommitted {
-    pub(in crate::client) fn add(&mut self, publication: &Publication) {
-        let (exchange, key) = (&publication.exchange, &publication.routing_key);
-        let is_last =
-            (self.last.as_ref()).is_some_and(|last| last.1 == *key && last.0 == *exchange);
-        if !is_last && self.all.len() < MAX_DESTINATIONS {
-            let last = self.last.insert((exchange.clone(), key.clone()));
-            self.all.insert(last.clone());
+    pub(super) fn add(&mut self, publication: &Publication) {
+        if self.last.get(publication).is_none() && self.all.len() < MAX_DESTINATIONS {
+            self.last.set(publication, ());
+            let exchange = publication.exchange.clone();
+            self.all.insert((exchange, publication.routing_key.clone()));
         }
     }
 
@@ -46,26 +44,27 @@ impl Uncommitted {
         self.all.is_empty()
     }
 
-    pub(in crate::client) fn committed(self, client: &PublishState, committed: &Committed) {
+    pub(super) fn committed(self, client: &PublishState, committed: &Committed) {
         for (exchange, key) in &self.all {
             settle(client, (exchange, key), Ok(()));
         }
         for returned in &committed.returned {
-            let (message, reason) = (&returned.publication, FailureReason::unroutable(returned));
+            let message = &returned.publication;
+            let destination = (&message.exchange, &message.routing_key);
             settle(
                 client,
-                (&message.exchange, &message.routing_key),
-                Err(reason),
+                destination,
+                Err(FailureReason::unroutable(returned)),
             );
         }
     }
 
     /// Notes that the channel of the transaction has ended.
-    pub(in crate::client) fn failed(&self, client: &PublishState, closed: &Arc<Closed>) {
+    pub(super) fn failed(&self, client: &PublishState, closed: &Arc<Closed>) {
         let used = || self.all.iter().map(|(name, _)| name.clone()).collect();
-        let missing: Vec<ShortStr<'static>> = missed_exchanges(closed, used);
+        let missing = missed_exchanges(closed, used);
         for (exchange, key) in &self.all {
-            let reason: UnknownReason = match missing.contains(exchange) {
+            let reason = match missing.contains(exchange) {
                 true => UnknownReason::Refused(closed.clone()),
                 false => UnknownReason::ChannelClosed(closed.clone()),
             };
@@ -75,7 +74,7 @@ impl Uncommitted {
 }
 
 /// Logs and counts each returned message as a publish that has failed.
-pub(in crate::client) fn report_returned(client: &PublishState, committed: &Committed) {
+pub(super) fn report_returned(client: &PublishState, committed: &Committed) {
     for returned in &committed.returned {
         let mut record = PublishRecord::new(&client.recorder, &returned.publication);
         record.failed(&FailureReason::unroutable(returned), &returned.publication);
@@ -84,7 +83,6 @@ pub(in crate::client) fn report_returned(client: &PublishState, committed: &Comm
 
 /// The commit itself tells the caller the result.
 fn settle(client: &PublishState, destination: Destination<'_>, outcome: Result<(), FailureReason>) {
-    let mut attempts: Attempts =
-        Attempts::new(Policy::IN_TRANSACTION, Instant::now(), Duration::ZERO);
+    let mut attempts = Attempts::new(Policy::IN_TRANSACTION, Instant::now(), Duration::ZERO);
     attempts.settle_among(client, destination, outcome, Neighbours::default());
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::client::backoff::Backoff;
-use crate::client::publish::held::Held;
 use crate::client::topology::writer::Writer;
+use crate::client::transaction::held::Held;
 
 /// A delivery that has not failed for this time is forgotten.
 const MEMORY: Duration = Duration::from_secs(120);

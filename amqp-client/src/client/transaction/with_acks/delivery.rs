@@ -10,25 +10,26 @@ use amqp_codec::{ShortStr, TooLong};
 use tokio::runtime;
 use tokio::time::timeout;
 
-use super::backoff::backoff_for;
-use super::committer::{Committer, Results};
+use super::memory::{ChannelMemory, Memory};
+use super::pauses::backoff_for;
+use super::{WithAcks, check_deliveries};
 use crate::api::Committed;
 use crate::client::consume::build_copy::{self, Target};
-use crate::client::consume::control::Control;
+use crate::client::consume::control::TxControl;
 use crate::client::consume::delivery::{Delivery, Verdict};
-use crate::client::consume::shared_state::Source;
-use crate::client::consume::state::{DeliveryEvent, SubscriptionState};
-use crate::client::consume::task::cancel;
-use crate::client::publish::commit::report_returned;
-use crate::client::publish::failure::{PublishFailure, publication};
-use crate::client::publish::held::Held;
-use crate::client::publish::precheck::{Failed, Precheck};
-use crate::client::publish::publisher::{IsRevoked, Publisher};
-use crate::client::publish::sent::finish_if_sent;
-use crate::client::publish::transaction::hold_for_ack;
-use crate::config::NEVER;
-use crate::error::{CommitError, UsageError};
-use crate::message::Message;
+use crate::client::publish::failure::{
+    FailureReason, Invalid, PublishFailure, check_names, publication,
+};
+use crate::client::publish::outcomes::PublishRecord;
+use crate::client::publish::prepare::{Defaults, id_origin};
+use crate::client::publish::publisher::Publisher;
+use crate::client::transaction::failed::Failed;
+use crate::client::transaction::finish_on_drop::finish_if_sent;
+use crate::client::transaction::held::Held;
+use crate::client::transaction::no_rollback::warn_if_no_rollback;
+use crate::client::transaction::uncommitted::report_returned;
+use crate::error::{CommitError, NotSent, UsageError};
+use crate::message::{Message, Publication};
 use crate::proto;
 
 /// The least time for which the other deliveries go ahead without one whose result has failed, and
@@ -44,11 +45,9 @@ const LEAST_PAUSE: Duration = Duration::from_millis(100);
 /// A `TxDelivery` keeps its client open, as a publisher does.
 #[must_use = "a delivery that is dropped without a commit goes back to its queue"]
 pub struct TxDelivery {
-    delivery: Delivery,
-    source: Arc<Source>,
-    committer: Arc<Committer>,
-    publisher: Publisher,
-    precheck: Arc<Precheck>,
+    pub(super) control: TxControl,
+    pub(super) publisher: Publisher,
+    pub(super) memory: Arc<ChannelMemory>,
     messages: Held,
 }
 
@@ -57,19 +56,13 @@ impl TxDelivery {
     pub(super) fn new(
         delivery: Delivery,
         publisher: &Publisher,
-        precheck: &Arc<Precheck>,
+        memory: &mut Memory,
     ) -> Option<Self> {
-        let source: Arc<Source> = delivery
-            .received()
-            .filter(|received| !received.is_from_stream())?
-            .source()?
-            .clone();
+        let control = TxControl::new(delivery)?;
         Some(TxDelivery {
-            delivery,
-            committer: source.committer.clone()?,
-            source,
+            memory: memory.of_channel(&control.committer),
+            control,
             publisher: publisher.clone(),
-            precheck: precheck.clone(),
             messages: Held::default(),
         })
     }
@@ -93,12 +86,34 @@ impl TxDelivery {
         K: TryInto<ShortStr<'k>>,
         TooLong: From<E::Error> + From<K::Error>,
     {
-        hold_for_ack(
-            &self.publisher.client,
-            (&self.source.channel, self.source.broker),
-            &mut self.messages,
-            publication(exchange, routing_key, message),
-        )
+        self.hold(publication(exchange, routing_key, message))
+    }
+
+    /// The message is mandatory, because its delivery does not come again.
+    fn hold(
+        &mut self,
+        (mut publication, invalid): (Publication, Invalid),
+    ) -> Result<(), PublishFailure> {
+        let client = &self.publisher.client;
+        let origin = id_origin(&publication.message);
+        Defaults::CONFIRMED.prepare(client, &mut publication);
+        let record = PublishRecord::new(&client.recorder, &publication);
+        let added = check_names(invalid).and_then(|()| {
+            warn_if_no_rollback(self.control.broker());
+            let checked = self
+                .control
+                .channel()
+                .check(&publication)
+                .map_err(NotSent::Usage);
+            match checked.map_err(FailureReason::from) {
+                Err(reason @ FailureReason::Invalid(_)) => Err(reason),
+                // The commit reports a channel that has ended.
+                Ok(()) | Err(_) => self.messages.check_room(),
+            }
+        });
+        self.messages
+            .push(record.end_unconfirmed(added, publication)?, origin);
+        Ok(())
     }
 
     /// Sends the publishes of this delivery, and settles it with `verdict`, in one transaction. The publishes take effect
@@ -164,63 +179,22 @@ impl TxDelivery {
 
     /// See [`Delivery::process_span`].
     pub fn process_span(&self) -> tracing::Span {
-        self.delivery.process_span()
+        self.control.delivery.process_span()
     }
 
-    /// Fails if the broker may have given the message to somebody else.
-    fn check(&self) -> Result<(), UsageError> {
-        match has_lost_deliveries(&self.source) {
-            true => Err(self.taken_back()),
-            false => Ok(()),
-        }
-    }
-
-    /// Has the subscription hand the delivery out again. A requeue could count against its delivery
-    /// limit, so that is left for a consumer that has ended.
+    /// Has the subscription hand the delivery out again. The task keeps the client open meanwhile.
     fn come_again(self) {
-        if self.hand_out_again() || self.check().is_err() {
-            return;
+        if !self.control.hand_out_again() && self.control.check().is_ok() {
+            self.runtime().spawn(async move {
+                self.control.hand_out_by_successor().await;
+                drop(self);
+            });
         }
-        // The consumer may be about to get a successor on the same channel, once the application
-        // has read on. If that takes long, the message is safer in its queue, unless the requeue
-        // would take it over its delivery limit.
-        let facts = self.publisher.client.topology.facts(self.source.queue());
-        let is_last = self
-            .source
-            .limit(facts)
-            .is_last_delivery(self.delivery_count());
-        let patience = match is_last && self.source.broker.counts_requeues {
-            true => NEVER,
-            false => self.publisher.client.connections.options.call_deadline(),
-        };
-        self.runtime().spawn(async move {
-            self.source.handle(DeliveryEvent::AwaitsSuccessor);
-            let changed = self.source.shared.wait_for(|state| !state.is_changing());
-            let _ = timeout(patience, changed).await;
-            self.source.handle(DeliveryEvent::AwaitedSuccessor);
-            if !self.hand_out_again() {
-                Control::of(&self.delivery).save_if_requeue_drops();
-            }
-        });
-    }
-
-    /// Returns `false` if the delivery's channel has no running consumer.
-    fn hand_out_again(&self) -> bool {
-        if let Some(source) = self.source.shared.source()
-            && source.channel.id() == self.tag().channel()
-            && self.check().is_ok()
-            && source.consumer.deliver_again(self)
-        {
-            self.delivery.settle_by(Verdict::Requeue, |_| true);
-            return true;
-        }
-        false
     }
 
     fn come_again_after(self, delay: Duration) {
         self.runtime().spawn(async move {
-            let stopped = self.source.shared.wait_for(SubscriptionState::has_stopped);
-            let _ = timeout(delay, stopped).await;
+            let _ = timeout(delay, self.control.stopped()).await;
             self.come_again();
         });
     }
@@ -228,23 +202,6 @@ impl TxDelivery {
     fn runtime(&self) -> runtime::Handle {
         self.publisher.client.connections.runtime.clone()
     }
-
-    fn taken_back(&self) -> UsageError {
-        let cancelled = UsageError::UnknownDeliveryTag(self.tag().number());
-        (self.source.channel.close_reason()).map_or(cancelled, UsageError::ChannelClosed)
-    }
-}
-
-fn has_lost_deliveries(source: &Source) -> bool {
-    source.channel.close_reason().is_some() || source.is_revoked()
-}
-
-/// Lets the task that sends the results [check](TxDelivery::check) their deliveries.
-fn revocation_of(all: &[(TxDelivery, Verdict)]) -> IsRevoked {
-    let by_source = all.chunk_by(|(one, _), (next, _)| Arc::ptr_eq(&one.source, &next.source));
-    let firsts = by_source.filter_map(<[_]>::first);
-    let sources = Vec::from_iter(firsts.map(|(delivery, _)| delivery.source.clone()));
-    Arc::new(move || sources.iter().any(|source| has_lost_deliveries(source)))
 }
 
 async fn commit(
@@ -256,8 +213,7 @@ async fn commit(
     let Some((first, _)) = all.first() else {
         return Ok(Committed::default());
     };
-    let check = || all.iter().try_for_each(|(delivery, _)| delivery.check());
-    if let Err(error) = check() {
+    if let Err(error) = check_deliveries(&all) {
         return Err(put_back(
             all,
             &messages,
@@ -266,36 +222,18 @@ async fn commit(
     }
     if !all
         .iter()
-        .all(|(delivery, _)| Arc::ptr_eq(&delivery.committer, &first.committer))
+        .all(|(delivery, _)| Arc::ptr_eq(&delivery.control.committer, &first.control.committer))
     {
         let error = CommitError::NotCommitted(UsageError::ForeignDeliveryTag);
         return Err(put_back(all, &messages, error.into()));
     }
-    let settle = || {
-        all.iter().try_for_each(|(it, verdict)| {
-            let is_in_time: bool = it
-                .delivery
-                .received()
-                .is_some_and(|received| received.send(*verdict));
-            is_in_time.then_some(()).ok_or_else(|| it.taken_back())
-        })
-    };
-    let publisher = &first.publisher;
-    let results = Results {
-        publisher,
-        precheck: &first.precheck,
-        messages: &messages,
-        channel: &first.source.channel,
-        is_revoked: revocation_of(&all),
-        is_sent: &is_sent,
-    };
-    let committed: Committed = match first.committer.commit(results, check, settle).await {
+    let committed = match WithAcks::run(&all, first, &messages, &is_sent).await {
         Ok(committed) => committed,
         Err(failed) => return Err(put_back(all, &messages, failed)),
     };
-    report_returned(&publisher.client, &committed);
-    for (it, verdict) in &all {
-        it.delivery.settle_by(*verdict, |_| true);
+    report_returned(&first.publisher.client, &committed);
+    for (delivery, verdict) in &all {
+        delivery.control.committed(*verdict);
     }
     Ok(committed)
 }
@@ -317,7 +255,7 @@ fn put_back(
 
     let pause = match all.first() {
         Some(_) if culprits.is_empty() => Duration::ZERO,
-        Some((first, _)) if has_no_effect => first.precheck.next_pause(),
+        Some((first, _)) if has_no_effect => first.memory.subscription.precheck.next_pause(),
         Some((first, _)) => {
             let topology = &first.publisher.client.topology;
             let failed = Vec::from_iter(culprits.iter().filter_map(|index| {
@@ -327,7 +265,7 @@ fn put_back(
                     backoff_for(results.get(*index)?, topology),
                 ))
             }));
-            first.committer.pauses.lock().next(failed.into_iter())
+            first.memory.pauses.lock().next(failed.into_iter())
         }
         None => Duration::ZERO,
     };
@@ -340,33 +278,17 @@ fn put_back(
     error
 }
 
-impl Drop for TxDelivery {
-    fn drop(&mut self) {
-        self.delivery.settle_by(Verdict::Requeue, |message| {
-            // As for any requeue: the message must not come back unread, and count once more.
-            if message.delivery_count() > 0 {
-                cancel::before_refill(&self.source);
-            }
-            if self.source.broker.counts_requeues && self.check().is_ok() {
-                self.source.handle(DeliveryEvent::CountedRequeue);
-            }
-            self.committer.requeue(message.acker());
-            self.check().is_ok()
-        });
-    }
-}
-
 impl Deref for TxDelivery {
     type Target = proto::Delivery;
 
     fn deref(&self) -> &proto::Delivery {
-        &self.delivery
+        &self.control.delivery
     }
 }
 
 impl fmt::Debug for TxDelivery {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.delivery.fmt(f)
+        self.control.delivery.fmt(f)
     }
 }
 
