@@ -53,11 +53,12 @@ impl<'d> Control<'d> {
     /// Tells the subscription that the handler is unavailable, until a message is acked or rejected.
     pub(in crate::client) fn note_outage(self) {
         if let Some(source) = self.source() {
-            source.shared.handle(PrefetchEvent::Unavailable);
+            source.shared.handle(PrefetchEvent::HandlerUnavailable);
         }
     }
 
-    /// Changes the prefetch limit of the consumer that has received this message.
+    /// Changes the prefetch limit of the running consumer that has received this message. Its
+    /// successors start with the subscription's limit.
     pub(in crate::client) async fn add_prefetch(self, deliveries: i16) {
         if let Some(source) = self.source() {
             source.add_prefetch(deliveries).await;

@@ -4,7 +4,8 @@ use crate::error::CommitError;
 
 pub(super) struct Failed {
     pub(super) error: CommitError,
-    /// The indices of the deliveries whose results were refused, in their order.
+    /// The ascending indices of the parts of the commit that were refused. Their deliveries come
+    /// again after a pause, and the others at once.
     pub(super) culprits: Vec<usize>,
 }
 

@@ -1,4 +1,4 @@
-//! Finds the results that the broker would refuse, before any message of their commit is sent.
+//! The part of [`check`](super::check) that finds the results that the broker would refuse.
 //!
 //! The messages before a refused one would stay in their queues, and again with each attempt. So
 //! the client asks first: whether a new exchange exists, whether it, a new size or a user id is allowed,

@@ -36,7 +36,9 @@ impl Control<'_> {
         let is_slow = |timeout: Duration| call >= timeout / 100 * SLOW_CALL_PERCENT;
 
         let limit = (held >= SHORTEST_TIMEOUT).then_some(prefetch);
-        source.shared.handle(PrefetchEvent::AfterTimeout(limit));
+        source
+            .shared
+            .handle(PrefetchEvent::LimitAfterTimeout(limit));
 
         if source.is_revoked() {
             return limit.is_some() && source.may_have_timed_out();

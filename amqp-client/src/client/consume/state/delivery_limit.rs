@@ -51,6 +51,7 @@ pub(super) fn acquired_count(message: &proto::Delivery) -> Option<u64> {
     message.header("x-acquired-count")?.as_u64()
 }
 
+/// What the facts of a queue and of its broker say about the number of deliveries of a message.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::client) struct DeliveryLimit {
     pub(in crate::client) facts: QueueFacts,

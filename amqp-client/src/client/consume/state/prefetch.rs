@@ -3,9 +3,9 @@
 //! Each reason for another limit is a [`PrefetchEvent`], and a rule in [`Prefetch::limit`]. The task
 //! replaces the consumer whenever that limit differs from the one that it has applied.
 //!
-//! A consumer may get a lower limit than the application has asked for, to protect messages. That
-//! limit doubles whenever the application holds all it allows and asks for more, so a program that
-//! collects a batch is never starved. The guard of the delivery limit can lower the result further.
+//! A consumer may get a lower limit than the application has asked for: after a consumer timeout,
+//! in an outage, and against a stall. The last of these doubles whenever the application holds all
+//! it allows and asks for more, so a program that collects a batch is never starved.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ pub(in crate::client::consume) const SHORTEST_TIMEOUT: Duration = Duration::from
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Prefetch {
-    /// The limit that the application has asked for, or 0 for none.
+    /// The limit that the application has asked for, or 0 for none. A consumer timeout may lower it.
     requested: u16,
     /// Stands in for a missing limit, where a stall of the connection has done harm, or would.
     limit_against_stall: Option<u16>,
@@ -42,7 +42,7 @@ pub(super) enum Outage {
 pub(in crate::client::consume) enum PrefetchEvent {
     Requested(u16),
     /// The limit without a spare batch, if the last call of a worker for batches was slow.
-    AfterTimeout(Option<u16>),
+    LimitAfterTimeout(Option<u16>),
     TimedOut,
     /// A consumer has started with this limit.
     Applied(u16),
@@ -52,7 +52,7 @@ pub(in crate::client::consume) enum PrefetchEvent {
     MustNotStall,
     /// The application needs more deliveries than this limit allows.
     TooLow(u16),
-    Unavailable,
+    HandlerUnavailable,
     InterruptedInOutage,
 }
 
@@ -67,17 +67,17 @@ impl Prefetch {
     pub(super) fn handle(&mut self, event: PrefetchEvent) {
         match event {
             PrefetchEvent::Requested(limit) => self.requested = limit,
-            PrefetchEvent::AfterTimeout(limit) => self.after_timeout = limit,
+            PrefetchEvent::LimitAfterTimeout(limit) => self.after_timeout = limit,
             PrefetchEvent::TimedOut => {
                 self.requested = self.after_timeout.unwrap_or(self.requested)
             }
-            PrefetchEvent::Unavailable if self.outage == Outage::None => {
+            PrefetchEvent::HandlerUnavailable if self.outage == Outage::None => {
                 self.outage = Outage::Begun
             }
             PrefetchEvent::InterruptedInOutage if self.outage == Outage::Begun => {
                 self.outage = Outage::Interrupted;
             }
-            PrefetchEvent::Unavailable | PrefetchEvent::InterruptedInOutage => {}
+            PrefetchEvent::HandlerUnavailable | PrefetchEvent::InterruptedInOutage => {}
             PrefetchEvent::Applied(limit) => self.applied = limit,
             PrefetchEvent::Stalled(unread) => {
                 let unread: u16 = unread.try_into().unwrap_or(u16::MAX);
@@ -113,7 +113,7 @@ impl Prefetch {
         std::mem::take(&mut self.outage) == Outage::Interrupted
     }
 
-    /// The limit for the next consumer.
+    /// The limit for the next consumer, unless the [guard](super::poison_guard) has a lower one.
     pub(super) fn limit(&self) -> Option<u16> {
         if self.outage == Outage::Interrupted {
             return Some(1);

@@ -70,7 +70,7 @@ impl SubscriptionState {
         match event {
             Event::Phase(trigger) => self.advance(trigger),
             // This comes with each call for a batch, and changes no limit.
-            Event::Prefetch(event @ PrefetchEvent::AfterTimeout(_)) => {
+            Event::Prefetch(event @ PrefetchEvent::LimitAfterTimeout(_)) => {
                 prefetch.handle(event);
                 return Wake::Nobody;
             }
