@@ -24,6 +24,7 @@ use crate::error::{Error, ErrorKind};
 /// How the last consumer has ended.
 #[derive(Clone, Copy)]
 struct Ended {
+    has_acked: bool,
     /// Whether a quorum queue counts that against the messages.
     has_counted: bool,
     may_have_timed_out: bool,
@@ -38,7 +39,6 @@ impl Task {
         interruption: Option<Interruption>,
         started: Instant,
     ) -> Result<Arc<Source>, Error> {
-        let has_acked = source.ask(SubscriptionState::has_acked);
         let ended = self.give_up(source, interruption.as_ref());
         let may_be_replaced = matches!(
             interruption,
@@ -58,7 +58,7 @@ impl Task {
         // delivery limit of a quorum queue. In an outage, long delays could let the queue expire.
         let has_sat_out_timeout =
             ended.may_have_timed_out && started.elapsed() >= SHORTEST_TIMEOUT && self.has_outage();
-        match has_acked || has_sat_out_timeout {
+        match ended.has_acked || has_sat_out_timeout {
             true => self.backoff.reset(),
             false => self.backoff.reset_if_lasted(started.elapsed()),
         }
@@ -76,6 +76,7 @@ impl Task {
         self.shared.take_source();
         self.abort_change();
         self.bookmark.rewind();
+        let has_acked = source.ask(SubscriptionState::has_acked);
         if interruption.is_some() {
             self.shared.handle(Event::Interrupted(source.key));
         }
@@ -83,6 +84,7 @@ impl Task {
         self.shared.handle(Event::AnswersOutdated);
 
         let ended = Ended {
+            has_acked,
             has_counted: interruption.is_some() && source.counts_returns(),
             may_have_timed_out: source.is_revoked() && source.may_have_timed_out(),
         };
