@@ -16,6 +16,7 @@ use super::shared_state::Unsaved;
 use super::state::{DeliveryLimit, Occasion};
 use super::task::{end, give_back};
 use crate::api::{Acker, Channel, Consume};
+use crate::client::session::connections::Handle;
 use crate::client::session::pool::{GetCall, GetChannel, Pool};
 use crate::client::topology::facts::Fact;
 use crate::error::{Error, ErrorKind, UsageError};
@@ -24,6 +25,7 @@ use crate::error::{Error, ErrorKind, UsageError};
 type Share = Arc<GetChannel>;
 
 pub(in crate::client) async fn get(
+    handle: &Arc<Handle>,
     client: &Arc<ClientContext>,
     queue: &str,
 ) -> Result<Option<Delivery>, Error> {
@@ -65,7 +67,7 @@ pub(in crate::client) async fn get(
         broker,
     };
     let needs_copy = limit.needs_copy(Occasion::Failed, &message);
-    let unsaved = needs_copy.then(|| Unsaved::new(&message, queue));
+    let unsaved = needs_copy.then(|| (Unsaved::new(&message, queue), handle.clone()));
     let got = Arc::new(Got {
         queue: queue.clone(),
         broker,
@@ -91,16 +93,18 @@ fn keep_open(client: &ClientContext, share: Share, channel: Channel) {
     });
 }
 
-/// Saves the message if the application drops it at its last delivery.
+/// Saves the message if the application drops it at its last delivery. That needs an open client,
+/// so such a message has a handle of its own.
 fn hold_until_settled(
     client: Arc<ClientContext>,
     share: Share,
     got: Arc<Got>,
-    unsaved: Option<Unsaved>,
+    unsaved: Option<(Unsaved, Arc<Handle>)>,
     limit: DeliveryLimit,
 ) {
     let open = client.open_consumers.subscribe();
     client.connections.runtime.clone().spawn(async move {
+        let (unsaved, _handle) = unsaved.unzip();
         if got.wait_for(|stage| *stage != Stage::Held).await == Stage::Saving {
             // The delivery has to count as failed, or a bad message would stay at the head of its
             // queue for ever.

@@ -130,10 +130,11 @@ impl Subscription {
             // could remove the queue from the topology that the client restores.
             let shared = client.subscriptions.add(consume, acks);
             let subscription = Subscription {
-                _handle: handle,
+                _handle: handle.clone(),
                 reader: Reader { client, shared },
             };
-            start::start(&subscription.reader.client, &subscription.reader.shared).await?;
+            let Reader { client, shared } = &subscription.reader;
+            start::start(handle, client, shared).await?;
             Ok(subscription)
         })
     }

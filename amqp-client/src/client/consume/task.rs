@@ -48,6 +48,7 @@ use super::state::{Event, Reason, SubscriptionState, Trigger, replacement_plan};
 use super::stream::Bookmark;
 use crate::api::Connection;
 use crate::client::backoff::Backoff;
+use crate::client::session::connections::Handle;
 use crate::client::session::pool::Pool;
 use crate::client::session::quarantine::Reading;
 use crate::client::topology::facts::QueueFacts;
@@ -96,7 +97,7 @@ impl Task {
         }
     }
 
-    async fn run(mut self, first: Arc<Source>) {
+    async fn run(mut self, first: Arc<Source>, handle: Arc<Handle>) {
         let (client, shared) = (self.client.clone(), self.shared.clone());
         tokio::select! {
             biased;
@@ -108,7 +109,7 @@ impl Task {
         shared.stop();
         self.abort_change();
         if let Some(source) = shared.source() {
-            end::end(&client, &shared, &source, self.facts).await;
+            end::end(&client, handle, &source, self.facts).await;
         }
     }
 

@@ -166,3 +166,27 @@ async fn a_copy_with_a_late_confirm_is_not_sent_twice() {
     assert_eq!(backlog.ready("work"), [7]);
     assert_eq!(client.metrics().losses, 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_is_dropped_saves_first_and_then_closes() {
+    for is_get in [true, false] {
+        let backlog = Backlog::new(Version::V4_0, quorum("work")).await;
+        backlog.fill(7..8);
+        backlog.fail(1, 20).await;
+        let client = backlog.client(Stated).await;
+        if is_get {
+            let held = client.get("work").await.unwrap().unwrap();
+            drop(client);
+            sleep(SECOND).await;
+            drop(held);
+        } else {
+            let unread = consume(&client, "work").await;
+            sleep(ms(100)).await;
+            drop((client, unread));
+        }
+
+        sleep(5 * SECOND).await;
+        assert_eq!(backlog.ready("work"), [7], "get: {is_get}");
+        assert_eq!(backlog.broker.clients().len(), 1, "only the operator");
+    }
+}

@@ -22,6 +22,7 @@ use crate::client::consume::shared_state::{SharedState, Source};
 use crate::client::consume::state::{
     Cancel, Cause, Event, Occasion, RequeueOrCopy, Returning, SubscriptionState, Trigger, WhoAcks,
 };
+use crate::client::session::connections::Handle;
 use crate::client::topology::facts::{Fact, QueueFacts};
 
 /// How long an ending consumer waits for the application, and keeps unread messages from others.
@@ -29,12 +30,14 @@ use crate::client::topology::facts::{Fact, QueueFacts};
 const TIME_TO_SETTLE: Duration = Duration::from_secs(1);
 
 /// Ends the last consumer of a subscription that has stopped. `facts` are those of its queue.
+/// `handle` keeps a dropped client open through step 4, because a closed one cannot save.
 pub(in crate::client::consume) async fn end(
     client: &ClientContext,
-    shared: &SharedState,
+    handle: Arc<Handle>,
     source: &Source,
     facts: QueueFacts,
 ) {
+    let shared = &source.shared;
     let was_dropped = shared.read(SubscriptionState::cause) == Some(Cause::Dropped);
     let known = shared.facts(facts);
     let consumer = &source.consumer;
@@ -75,6 +78,7 @@ pub(in crate::client::consume) async fn end(
         client.subscriptions.note_near_limit(shared.queue());
     }
     shared.handle(Trigger::Released);
+    drop(handle);
     close(client, source, facts).await;
 }
 

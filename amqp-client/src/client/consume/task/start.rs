@@ -14,6 +14,7 @@ use crate::client::consume::state::{
     DeliveryLimit, Event, PrefetchEvent, SubscriptionState, WhoAcks,
 };
 use crate::client::consume::stream::{Bookmark, Start};
+use crate::client::session::connections::Handle;
 use crate::client::session::pool::Pool;
 use crate::client::topology::facts::Fact;
 use crate::error::Error;
@@ -21,6 +22,7 @@ use crate::proto::STREAM_OFFSET;
 
 /// Starts the first consumer, and the task.
 pub(in crate::client::consume) async fn start(
+    handle: Arc<Handle>,
     client: &Arc<ClientContext>,
     shared: &Arc<SharedState>,
 ) -> Result<(), Error> {
@@ -70,7 +72,7 @@ pub(in crate::client::consume) async fn start(
     };
     task.spare_channels();
     task.warn_unless_exclusive();
-    let run = end::delay_close(open, shared.clone(), Box::pin(task.run(source)));
+    let run = end::delay_close(open, shared.clone(), Box::pin(task.run(source, handle)));
     client.connections.runtime.spawn(run);
     Ok(())
 }
