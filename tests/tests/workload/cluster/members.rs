@@ -32,6 +32,18 @@ pub(super) async fn never_started(cluster: &Cluster, victim: usize) -> String {
     cluster.node((victim + 1) % 3).eval(question).await
 }
 
+/// The queues of an Erlang list that have no member outside the stopped node `victim`. They have
+/// never had a majority, so they have confirmed nothing, and no election can succeed.
+pub(super) async fn only_on(cluster: &Cluster, victim: usize, queues: &str) -> String {
+    let question = format!(
+        "[Name || Name <- {queues}, {{ok, Queue}} <- [rabbit_amqqueue:lookup(Name)], \
+            {{Member, _}} <- [amqqueue:get_pid(Queue)], \
+            [] =:= [Node || Node <- rabbit_nodes:list_running(), \
+                is_pid(rpc:call(Node, erlang, whereis, [Member]))]]"
+    );
+    cluster.node((victim + 1) % 3).eval(&question).await
+}
+
 /// Calls an election in each queue of an Erlang list.
 pub(super) async fn elect(cluster: &Cluster, queues: &str) {
     let election = "catch ra:trigger_election(amqqueue:get_pid(Queue))";
