@@ -2,12 +2,12 @@
 
 use amqp_tests::Cluster;
 
-/// For each node, the leader and the messages that its member of each quorum queue knows of.
+/// For each node, the leader, the term and the messages that its member of each quorum queue knows of.
 pub(super) async fn describe(cluster: &Cluster, vhost: &str) -> String {
     let question = format!(
         r#"[{{Name, case catch ra:member_overview({{Name, node()}}) of
                 {{ok, #{{machine := Machine}} = Member, _}} -> {{
-                    maps:get(leader_id, Member, no_leader),
+                    maps:get(leader_id, Member, no_leader), maps:get(current_term, Member),
                     maps:with([num_messages, num_checked_out, num_discard_checked_out], Machine)}};
                 Error -> Error
             end}} || Queue <- rabbit_amqqueue:list(<<"{vhost}">>),
@@ -32,6 +32,17 @@ pub(super) async fn never_started(cluster: &Cluster, victim: usize) -> String {
     cluster.node((victim + 1) % 3).eval(question).await
 }
 
+/// The quorum queues of which no running node knows a leader, as an Erlang list. Their members may
+/// have voted for the stopped node `victim`, and got nothing from it afterwards.
+pub(super) async fn leaderless(cluster: &Cluster, victim: usize) -> String {
+    let question = "KnowsLeader = fun(Member) -> case catch ra:member_overview(Member) of \
+            {ok, #{leader_id := {_, _}}, _} -> true; _ -> false end end, \
+        [amqqueue:get_name(Queue) || Queue <- rabbit_amqqueue:list(), \
+            {Name, _} <- [amqqueue:get_pid(Queue)], \
+            not lists:any(KnowsLeader, [{Name, Node} || Node <- rabbit_nodes:list_running()])]";
+    cluster.node((victim + 1) % 3).eval(question).await
+}
+
 /// The queues of an Erlang list that have no member outside the stopped node `victim`. They have
 /// never had a majority, so they have confirmed nothing, and no election can succeed.
 pub(super) async fn only_on(cluster: &Cluster, victim: usize, queues: &str) -> String {
@@ -44,9 +55,11 @@ pub(super) async fn only_on(cluster: &Cluster, victim: usize, queues: &str) -> S
     cluster.node((victim + 1) % 3).eval(&question).await
 }
 
-/// Calls an election in each queue of an Erlang list.
+/// Calls an election in each queue of an Erlang list. Each member stands, because a node that was
+/// killed may have lost its term.
 pub(super) async fn elect(cluster: &Cluster, queues: &str) {
-    let election = "catch ra:trigger_election(amqqueue:get_pid(Queue))";
+    let election = "[catch ra:trigger_election({element(1, amqqueue:get_pid(Queue)), Node}) \
+        || Node <- rabbit_nodes:list_running()]";
     for_each(cluster, queues, election).await;
 }
 

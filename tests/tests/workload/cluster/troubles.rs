@@ -76,12 +76,12 @@ async fn come_back(cluster: &Cluster, outage: &Outage) {
     match outage.trouble {
         // Some of these queues start by themselves, so only the hopeless ones are deleted.
         Trouble::Kill => {
-            let leaderless = members::never_started(cluster, outage.victim).await;
+            let leaderless = members::leaderless(cluster, outage.victim).await;
             let broken = members::only_on(cluster, outage.victim, &leaderless).await;
             node::start_again(victim).await;
             println!("deleting the quorum queues that have only one member: {broken}");
             members::delete(cluster, &broken).await;
-            println!("calling elections in the quorum queues that never started: {leaderless}");
+            println!("calling elections in the quorum queues without a leader: {leaderless}");
             members::elect(cluster, &leaderless).await;
         }
         Trouble::Stop => node::start_again(victim).await,
