@@ -372,6 +372,20 @@ async fn the_first_connect_makes_its_last_attempt_shortly_before_the_limit() {
     }
 }
 
+/// With such short delays, about one call in a hundred has one that ends at the limit.
+#[tokio::test(start_paused = true)]
+async fn the_first_connect_announces_no_attempt_that_the_limit_prevents() {
+    let ms = Duration::from_millis;
+    for _ in 0..1000 {
+        let (options, attempts) = failing();
+        let options = options.first_connect(ms(200)).backoff(ms(10), ms(100));
+        let mut events = options.events();
+        Client::connect(options).await.unwrap_err();
+        let announced = std::iter::from_fn(|| events.try_recv().ok()).count();
+        assert_eq!(announced + 1, attempts.lock().unwrap().len());
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_first_connect_finds_a_broker_that_is_up_for_its_last_two_seconds() {
     let limit = Duration::from_secs(20);
