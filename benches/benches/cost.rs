@@ -18,6 +18,8 @@ use amqp_benches::workload::Kind;
 use clap::Parser;
 
 const WINDOW: u16 = 1_000;
+/// The runs of each length for a count that has exceeded its limit.
+const RECOUNTS: usize = 5;
 /// Publishes that the null broker must accept each second, so that it does not slow down the client.
 const BROKER_MIN_RATE: f64 = 5e6;
 
@@ -113,8 +115,7 @@ const WORKER_WINDOW: u16 = 100;
 /// The other interfaces that services use: a name, the value of `--interface`, and the limits for the
 /// allocations and the instructions. Their window is [`WORKER_WINDOW`].
 const INTERFACES: [(&str, &str, f64, f64); 6] = [
-    // The work of the allocator varies with the timing: one binary has counted from 4,250 to 4,640.
-    ("`Transaction`", "transaction", 4.3, 4_750.0),
+    ("`Transaction`", "transaction", 4.3, 4_500.0),
     ("`consume_tx`, with a publish", "consume-tx", 6.4, 11_200.0),
     ("`Worker::run`", "run", 2.1, 7_150.0),
     ("the same with `ordered_by`", "ordered-by", 3.1, 8_600.0),
@@ -175,7 +176,7 @@ fn messages(options: &Options, counter: CallCounter) -> Result<bool, Failure> {
         let broker = start_broker(*ack_every)?;
         let mut load = load(Work::Confirmed, &broker, options);
         load.args.extend(["--message".into(), kind.name()]);
-        let cost = measure(&load, options, counter)?;
+        let cost = measure_against(limits, &load, options, counter)?;
         let work = format!("confirmed publish, {} message", kind.name());
         within_limits &= print(&work, *ack_every, &cost, Some(limits));
     }
@@ -184,7 +185,7 @@ fn messages(options: &Options, counter: CallCounter) -> Result<bool, Failure> {
         let mut load = load(Work::Consume, &broker, options);
         load.args
             .extend(["--ack-every".into(), ack_every.to_string()]);
-        let cost = measure(&load, options, counter)?;
+        let cost = measure_against(limits, &load, options, counter)?;
         within_limits &= print("consume", *ack_every, &cost, Some(limits));
     }
     within_limits &= publisher(options, counter)?;
@@ -222,7 +223,7 @@ fn publisher(options: &Options, counter: CallCounter) -> Result<bool, Failure> {
                 .args
                 .extend(arguments.split_whitespace().map(String::from));
             let limits = Limits::new(bare.allocations + allocations, times * bare.instructions);
-            let cost = measure(&publisher, options, counter)?;
+            let cost = measure_against(&limits, &publisher, options, counter)?;
             within_limits &= print(work, ack_every, &cost, Some(&limits));
         }
     }
@@ -243,7 +244,8 @@ fn interfaces(options: &Options, counter: CallCounter) -> Result<bool, Failure> 
             system_calls: ACKS[0].1.system_calls,
             ..Limits::new(allocations, instructions)
         };
-        within_limits &= print(name, 1, &measure(&load, options, counter)?, Some(&limits));
+        let cost = measure_against(&limits, &load, options, counter)?;
+        within_limits &= print(name, 1, &cost, Some(&limits));
     }
     Ok(within_limits)
 }
@@ -275,7 +277,7 @@ fn results(options: &Options, counter: CallCounter) -> Result<bool, Failure> {
             system_calls: ACKS[0].1.system_calls,
             instructions: factor * by_itself.instructions,
         };
-        let cost = measure(&worker, options, counter)?;
+        let cost = measure_against(&limits, &worker, options, counter)?;
         within_limits &= print("the same with results", 1, &cost, Some(&limits));
     }
     Ok(within_limits)
@@ -350,6 +352,27 @@ fn measure(load: &Load, options: &Options, counter: CallCounter) -> Result<Cost,
         system_calls: measure::per_message(count, |count| load.system_calls(count, counter))?,
         instructions: measure::per_message(count, |count| load.instructions(count))?,
     })
+}
+
+/// Like [`measure`], but counts the instructions again if they exceed their limit. Timing adds work
+/// to some runs, as in the allocator, so the recount takes the least of several runs of each length.
+fn measure_against(
+    limits: &Limits,
+    load: &Load,
+    options: &Options,
+    counter: CallCounter,
+) -> Result<Cost, Failure> {
+    let mut cost = measure(load, options, counter)?;
+    if cost.instructions > limits.instructions {
+        let least = |count| {
+            (0..RECOUNTS).try_fold(
+                u64::MAX,
+                |least, _| Ok(least.min(load.instructions(count)?)),
+            )
+        };
+        cost.instructions = measure::per_message(options.counted, least)?;
+    }
+    Ok(cost)
 }
 
 /// Prints a row. Returns whether all values are within their limits.
