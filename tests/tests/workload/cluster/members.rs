@@ -55,8 +55,8 @@ pub(super) async fn only_on(cluster: &Cluster, victim: usize, queues: &str) -> S
     cluster.node((victim + 1) % 3).eval(&question).await
 }
 
-/// Calls an election in each queue of an Erlang list. Each member stands, because a node that was
-/// killed may have lost its term.
+/// Calls an election in each queue of an Erlang list, on every node. The member of a killed node
+/// may be a term behind the others, and then cannot win.
 pub(super) async fn elect(cluster: &Cluster, queues: &str) {
     let election = "[catch ra:trigger_election({element(1, amqqueue:get_pid(Queue)), Node}) \
         || Node <- rabbit_nodes:list_running()]";
