@@ -42,7 +42,8 @@ pub(crate) const ID_PREFIX_LEN: usize = 14;
 pub struct Message {
     body: Bytes,
     properties: PropertyBuf,
-    mandatory: bool,
+    /// `None` leaves the flag to the way in which the message is published.
+    mandatory: Option<bool>,
     /// Whether the headers are those of a proxy's client, which may include [`RETURN_NUMBER`].
     may_have_return_number: bool,
     invalid: Option<Property>,
@@ -69,7 +70,7 @@ impl Message {
         Message {
             body: body.into(),
             properties: PropertyBuf::new(),
-            mandatory: false,
+            mandatory: None,
             may_have_return_number: false,
             invalid: None,
         }
@@ -157,13 +158,27 @@ impl Message {
         self
     }
 
+    /// Lets the broker drop the message if no queue is bound for it, although `Publisher`,
+    /// `Transaction` and the results of a worker are mandatory by default. This suits an event that
+    /// needs no subscriber. Its exchange must still exist.
+    #[must_use]
+    pub fn not_mandatory(mut self) -> Self {
+        self.mandatory = Some(false);
+        self
+    }
+
     #[inline]
     pub(crate) fn set_mandatory(&mut self) {
-        self.mandatory = true;
+        self.mandatory = Some(true);
+    }
+
+    #[inline]
+    pub(crate) fn default_to_mandatory(&mut self) {
+        self.mandatory.get_or_insert(true);
     }
 
     pub(crate) fn clear_mandatory(&mut self) {
-        self.mandatory = false;
+        self.mandatory = None;
     }
 
     /// Asks the broker to keep the message through a restart, if its queue is durable (delivery
@@ -364,7 +379,7 @@ impl Message {
 
     /// Whether the broker has to return the message if it cannot be routed to any queue.
     pub fn is_mandatory(&self) -> bool {
-        self.mandatory
+        matches!(self.mandatory, Some(true))
     }
 
     /// Returns the property that was set to an invalid value, if any. A message with an invalid property cannot be
@@ -455,7 +470,7 @@ impl PartialEq for Message {
     fn eq(&self, other: &Self) -> bool {
         self.body == other.body
             && self.properties == other.properties
-            && self.mandatory == other.mandatory
+            && self.is_mandatory() == other.is_mandatory()
             && self.invalid == other.invalid
     }
 }
@@ -466,7 +481,7 @@ impl fmt::Debug for Message {
         f.debug_struct("Message")
             .field("body_len", &self.body.len())
             .field("message_id", &self.properties().message_id)
-            .field("mandatory", &self.mandatory)
+            .field("mandatory", &self.is_mandatory())
             .finish_non_exhaustive()
     }
 }

@@ -70,7 +70,7 @@ impl Defaults {
             change(message, |message| add_headers(message, &self.headers));
         }
         if self.mandatory {
-            message.set_mandatory();
+            message.default_to_mandatory();
         }
         avoid_false_return(client, publication);
         let message = &mut publication.message;
