@@ -11,6 +11,7 @@
 //! | consume, and handle each message once | [`consuming`] |
 //! | avoid losing messages that a queue has confirmed | [`losses`] |
 //! | run handlers, and retry the messages that fail | [`retries`] |
+//! | publish the results of a handler, also as events | [`results`] |
 //! | handle many messages at once, as for a database | [`batches`] |
 //! | deliver a message later | [`delays`] |
 //! | send a request to another service, and wait for the reply | [`requests`] |
@@ -51,7 +52,7 @@ macro_rules! pages {
 pages! {
     outbox losses retries requests running security testing tuning queues brokers symptoms
     guarantees clusters channels without_tokio protocol from_lapin from_amqprs production delays
-    batches recipes
+    batches recipes results
 }
 
 // The program on this page needs the feature `server`.

@@ -51,9 +51,19 @@ impl Backoff {
 
     /// Returns the next delay, and doubles the span up to the maximum.
     pub(super) fn next(&mut self) -> Duration {
-        let span = self.span;
-        self.span = span.saturating_mul(2).min(self.longest);
-        span.mul_f64(fastrand::f64())
+        let delay = self.again();
+        self.span = self.span.saturating_mul(2).min(self.longest);
+        delay
+    }
+
+    /// Returns a delay, and leaves the span as it is.
+    pub(super) fn again(&self) -> Duration {
+        self.span.mul_f64(fastrand::f64())
+    }
+
+    /// Shortens the span by a quarter.
+    pub(super) fn shrink(&mut self) {
+        self.span = (self.span - self.span / 4).max(self.first);
     }
 
     /// Resets the span to its initial value.

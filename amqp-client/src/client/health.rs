@@ -79,7 +79,7 @@ pub enum NotReady {
     Stalled(ShortStr<'static>),
     /// The handler of a worker is [unavailable](crate::client::HandlerError::unavailable), a worker
     /// holds a failed message that no queue takes, it has waited 5 seconds to publish such a
-    /// message or a result, or a server may not reply. The text says why.
+    /// message or a result, no queue takes a result, or a server may not reply. The text says why.
     Handling(String),
     /// The client is connected, but the broker has just cost it a connection by violating the protocol, and may do so
     /// again. The text names the violation. The report ends after ten seconds without another one.

@@ -19,6 +19,9 @@ pub(crate) struct Behaviour {
     pub(crate) limits_deliveries: bool,
     /// A requeue with basic.nack counts as a failed delivery.
     pub(crate) counts_requeues: bool,
+    /// A classic queue puts a requeued message back in its old place. A close returns the messages
+    /// of any queue in their order.
+    pub(crate) requeues_in_order: bool,
     /// The close of a channel may count as a failed delivery where basic.nack does not.
     pub(crate) close_costs_more_than_requeue: bool,
     /// When two channel.close cross, the broker always answers ours, unless our close-ok comes
@@ -86,6 +89,7 @@ impl Behaviour {
         requeues_before_cancel: false,
         limits_deliveries: false,
         counts_requeues: true,
+        requeues_in_order: false,
         close_costs_more_than_requeue: true,
         mishandles_crossed_closes: false,
         delivers_after_next_open: false,
@@ -117,6 +121,7 @@ impl Behaviour {
                 requeues_before_cancel: (major, minor) >= (4, 3),
                 limits_deliveries: major >= 4,
                 counts_requeues: (major, minor) < (4, 3),
+                requeues_in_order: true,
                 close_costs_more_than_requeue: (major, minor) >= (4, 3),
                 mishandles_crossed_closes: true,
                 delivers_after_next_open: true,
@@ -145,6 +150,7 @@ impl Behaviour {
                 requeues_before_cancel: false,
                 limits_deliveries: false,
                 counts_requeues: true,
+                requeues_in_order: true,
                 close_costs_more_than_requeue: false,
                 mishandles_crossed_closes: false,
                 delivers_after_next_open: false,

@@ -1,6 +1,7 @@
 //! Keeps the [state](super::state) of a subscription under one lock, which its task, its reader and
 //! its deliveries share. Passes each event to that state, and wakes whom the state names.
 
+mod held_back;
 mod registry;
 mod source;
 
@@ -10,6 +11,7 @@ use std::task::Waker;
 use amqp_codec::ShortStr;
 use tokio::sync::Notify;
 
+pub(super) use self::held_back::Counted;
 pub(in crate::client) use self::registry::Registry;
 pub(super) use self::source::{Inlet, Source, Unsaved, counts_returns};
 use super::state::{Cause, Event, SubscriptionState, Trigger, Wake, WhoAcks};

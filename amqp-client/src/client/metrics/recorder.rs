@@ -312,6 +312,14 @@ impl Publishing<'_> {
         time
     }
 
+    /// Ends an attempt without counting an outcome, because another attempt follows.
+    pub(in crate::client) fn withdraw(&mut self) {
+        if !std::mem::replace(&mut self.has_ended, true) {
+            let mut state = self.recorder.state.lock();
+            state.remove_in_flight(self.bucket, self.bytes);
+        }
+    }
+
     /// Like [`end`](Self::end), for a caller that has read the clock.
     #[inline]
     pub(in crate::client) fn end_after(&mut self, time: Duration, ending: PublishEnding) {

@@ -100,6 +100,11 @@ impl<'c> PublishRecord<'c> {
         Ok(publication)
     }
 
+    /// Records no outcome, because the caller repeats the publish.
+    pub(super) fn withdraw(&mut self) {
+        self.metrics_guard.withdraw();
+    }
+
     /// Counts and logs the publish as failed. Does nothing if its outcome is already recorded.
     pub(in crate::client) fn failed(&mut self, reason: &FailureReason, publication: &Publication) {
         if !self.metrics_guard.has_ended() {

@@ -31,8 +31,12 @@ pub(in crate::client) struct QueueFacts {
     pub(in crate::client) hides_messages: Fact,
     /// Whether it gives its messages a time to live.
     pub(in crate::client) expires_messages: Fact,
+    /// Whether a message that goes back may wait there, as a delayed retry of RabbitMQ 4.3.
+    pub(in crate::client) delays_returns: Fact,
     pub(in crate::client) single_active: Fact,
     pub(in crate::client) auto_delete: Fact,
+    /// Whether it ends with its connection, or after a time without use.
+    pub(in crate::client) is_temporary: Fact,
     pub(in crate::client) consumer_timeout: Option<Duration>,
     /// A classic queue counts nothing, but a message in it can have a count from the quorum queue
     /// out of which it was forwarded.
@@ -95,8 +99,10 @@ impl QueueFacts {
             false => Fact::No,
         };
 
-        let hides_messages = arguments.get_str("x-dead-letter-strategy") == Some("at-least-once")
-            || (arguments.get_str("x-delayed-retry-type")).is_some_and(|kind| kind != "disabled");
+        let delays_returns =
+            (arguments.get_str("x-delayed-retry-type")).is_some_and(|kind| kind != "disabled");
+        let hides_messages =
+            arguments.get_str("x-dead-letter-strategy") == Some("at-least-once") || delays_returns;
         let single_active = arguments.get_bool("x-single-active-consumer") == Some(true);
         QueueFacts {
             is_declared: !method.passive,
@@ -108,6 +114,8 @@ impl QueueFacts {
             ),
             hides_messages: Fact::stated(hides_messages),
             expires_messages: Fact::stated(arguments.contains_key("x-message-ttl")),
+            delays_returns: Fact::stated(delays_returns),
+            is_temporary: Fact::stated(method.exclusive || arguments.contains_key("x-expires")),
             single_active: Fact::stated(single_active).or(if_checked),
             auto_delete: Fact::stated(method.auto_delete)
                 .or(if_checked)

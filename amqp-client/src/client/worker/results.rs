@@ -1,27 +1,41 @@
 //! Publishes the messages that a handler returns, before their delivery is acked.
 //!
 //! Most calls have one result, which is confirmed at the first attempt, without a timer or an
-//! allocation. All others go on in [`retry_until_confirmed`]. The handler's time limit and attempts do not count.
+//! allocation. The handler's time limit and attempts do not count for the others.
 //!
-//! The results go out in the task of their delivery. The publisher finds a refused one among the
-//! others, and the worker repeats those that are nacked or in doubt.
+//! The results go out in the task of their delivery. The publisher finds an invalid one among the
+//! others, and the worker repeats those that are nacked, returned or in doubt.
+//!
+//! | file | subject |
+//! |---|---|
+//! | [`retry_until_confirmed`] | the attempts for the results of one delivery |
+//! | [`waiting_delivery`] | what that delivery needs meanwhile |
+//! | [`destinations`] | the exchanges and keys that refuse, and the line of results for each |
+//! | [`window`], [`room`] | when the next result of such a line is sent |
+//! | [`return_budget`] | how long the worker waits for a missing subscriber |
 
+mod destinations;
 mod retry_until_confirmed;
+mod return_budget;
+mod room;
+mod waiting_delivery;
+mod window;
 
 use std::future::ready;
 use std::iter::once;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::Arc;
-use std::task::Poll;
 
-use self::retry_until_confirmed::{Wait, Waiters};
+use self::retry_until_confirmed::Results;
+pub(super) use self::waiting_delivery::Capacity;
+use self::waiting_delivery::Waiters;
+use super::handlers::dispatch::Handling;
 use super::handlers::error::{Blame, Failed};
 use super::retries::attempt_loop::Completion;
 use super::retries::retry_or_park::RetryOrPark;
-use crate::boxed::Boxed;
+use super::worker_state::WorkerState;
 use crate::client::consume::control::Control;
 use crate::client::consume::delivery::{Delivery, Verdict};
-use crate::client::publish::deadline::poll_once;
 use crate::client::publish::failure::{FailureReason, PublishFailure};
 use crate::client::publish::publisher::Publisher;
 use crate::client::user_code;
@@ -29,9 +43,6 @@ use crate::driver::Revocation;
 use crate::error::{Chain, OneLine, UsageError};
 use crate::message::Publication;
 use crate::names::placeholder_error;
-
-/// The results that an attempt has not got confirmed.
-type Unconfirmed = Vec<PublishFailure>;
 
 /// Gives each delivery of a worker its [`Sender`].
 pub(super) struct Senders {
@@ -49,11 +60,14 @@ pub(super) struct Sender {
 }
 
 impl Senders {
-    /// `room` is the number of messages that the worker can handle at a time. The future has to be
-    /// polled for as long as the worker runs.
-    pub(super) fn new(publisher: &Publisher, room: u16) -> (Self, impl Future<Output = !> + use<>) {
-        let waiters = Arc::new(Waiters::new(room));
-        let publisher = publisher.clone().for_results();
+    /// The future has to be polled for as long as the worker runs.
+    pub(super) fn new(
+        client: &WorkerState,
+        handling: &Handling,
+        capacity: Capacity,
+    ) -> (Self, impl Future<Output = !> + use<>) {
+        let waiters = Arc::new(Waiters::new(client, handling, capacity));
+        let publisher = client.publisher.clone().for_results();
         let last = Arc::new(Sender {
             waiters: waiters.clone(),
             until_revoked: publisher.clone(),
@@ -99,33 +113,30 @@ impl<R: IntoIterator<Item = Publication> + Send> Completion<R> for Arc<Sender> {
                 Ok(_) => return Some(Ok(())),
                 Err(text) => return Some(Err(Failed::panic(text))),
             };
-            if !others.is_empty() {
+            if !others.is_empty() || self.waiters.destinations.has_any() {
                 let results = once(first).chain(others).collect();
-                return Box::pin(self.complete_many(results, delivery, failures)).await;
+                return Box::pin(self.complete_unsent(results, delivery, failures)).await;
             }
             self.until_revoked.publish_again(first)
         });
-        let attempt: Boxed<'_, Unconfirmed> = tokio::select! {
+        let result = tokio::select! {
             biased;
             published = &mut publish => match published {
                 Ok(_) => return Some(Ok(())),
-                Err(failure) => Box::pin(ready(vec![failure])),
+                Err(failure) => Results::Sent(Box::pin(ready(Err(failure)))),
             },
-            () = self.waiters.next_tick() => Box::pin(async { Vec::from_iter(publish.await.err()) }),
+            () = self.waiters.next_tick() => Results::Sent(Box::pin(publish)),
         };
         // The box keeps the task of each message small.
-        let result = Box::pin(self.keep_sending(attempt, delivery, failures)).await?;
-        Some(result.map_err(|fault| match &fault.reason {
-            FailureReason::Invalid(error) if error.closed().is_none() => {
-                failure_of(&fault.publication, &fault.reason, Blame::Unknown)
-            }
-            _ => parking_failure(fault),
-        }))
+        let sending = Box::pin(retry_until_confirmed::send(
+            self, result, delivery, failures,
+        ));
+        Some(sending.await?.map_err(failure_of_only_result))
     }
 }
 
 impl Sender {
-    async fn complete_many(
+    async fn complete_unsent(
         &self,
         results: Vec<Publication>,
         delivery: &Delivery,
@@ -134,38 +145,13 @@ impl Sender {
         if let Some(failed) = find_invalid(&results, failures) {
             return Some(Err(failed));
         }
-        let attempt = Box::pin(send(&self.until_revoked, results));
-        let result = self.keep_sending(attempt, delivery, failures).await?;
-        Some(result.map_err(parking_failure))
-    }
-
-    /// Repeats the unconfirmed results, unless one can never be published. Returns `None` if the
-    /// delivery has gone back to its queue.
-    async fn keep_sending(
-        &self,
-        mut attempt: Boxed<'_, Unconfirmed>,
-        delivery: &Delivery,
-        failures: &RetryOrPark,
-    ) -> Option<Result<(), PublishFailure>> {
-        let mut wait = Wait::new(&self.waiters, delivery, failures);
-        loop {
-            let mut unconfirmed = wait.during(attempt).await?;
-            if let Some(index) = unconfirmed.iter().position(is_fault) {
-                return Some(Err(unconfirmed.swap_remove(index)));
-            }
-            let Some(first) = unconfirmed.first() else {
-                return Some(Ok(()));
-            };
-            Box::pin(wait.pause_after(first)).await?;
-
-            // A message of a stream, or one that its handler has acked, outlives its consumer.
-            let publisher = match Control::of(delivery).is_revoked() && needs_results(delivery) {
-                true => &self.publisher,
-                false => &self.until_revoked,
-            };
-            let results = unconfirmed.into_iter().map(|failure| *failure.publication);
-            attempt = Box::pin(send(publisher, results.collect()));
-        }
+        let failure = match results.len() {
+            1 => failure_of_only_result,
+            _ => parking_failure,
+        };
+        let sending =
+            retry_until_confirmed::send(self, Results::Unsent(results), delivery, failures);
+        Some(sending.await?.map_err(failure))
     }
 }
 
@@ -178,24 +164,6 @@ fn split_first<T>(items: impl IntoIterator<Item = T>) -> Option<(T, Vec<T>)> {
 /// A delivery that has gone back, or was rejected, has no results.
 fn needs_results(delivery: &Delivery) -> bool {
     delivery.is_outstanding() || delivery.verdict() == Some(Verdict::Ack)
-}
-
-/// Makes one attempt for each result, all at the same time.
-async fn send(publisher: &Publisher, results: Vec<Publication>) -> Unconfirmed {
-    let mut unconfirmed = Vec::new();
-    let mut under_way = Vec::with_capacity(results.len());
-    for result in results {
-        let mut publish = Box::pin(publisher.publish_again(result));
-        // The first poll sends the message.
-        match poll_once(Pin::new(&mut publish)).await {
-            Poll::Ready(published) => unconfirmed.extend(published.err()),
-            Poll::Pending => under_way.push(publish),
-        }
-    }
-    for publish in under_way {
-        unconfirmed.extend(publish.await.err());
-    }
-    unconfirmed
 }
 
 /// Looks for a result that the client itself would refuse.
@@ -213,11 +181,13 @@ fn find_invalid(results: &[Publication], failures: &RetryOrPark) -> Option<Faile
     })
 }
 
-/// Whether waiting cannot help.
-fn is_fault(failure: &PublishFailure) -> bool {
-    match failure.reason {
-        FailureReason::Invalid(_) | FailureReason::Unroutable { .. } => true,
-        FailureReason::Rejected | FailureReason::Unknown(_) | FailureReason::NotSent(_) => false,
+/// The message is retried if the client itself has found the result invalid.
+fn failure_of_only_result(fault: PublishFailure) -> Failed {
+    match &fault.reason {
+        FailureReason::Invalid(error) if error.closed().is_none() => {
+            failure_of(&fault.publication, &fault.reason, Blame::Unknown)
+        }
+        _ => parking_failure(fault),
     }
 }
 

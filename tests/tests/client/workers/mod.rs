@@ -4,6 +4,7 @@
 mod batches;
 mod database_outages;
 mod dead_letter_key;
+mod events;
 mod existing_queues;
 mod failed_messages;
 mod lifecycle;

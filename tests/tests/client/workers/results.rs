@@ -17,18 +17,18 @@ on_each_stage!(a_full_queue_holds_up_only_its_own_results);
 
 const VERSIONS: [Version; 2] = [Version::V4_0, Version::V4_3];
 
-type Results = Result<Vec<Publication>, HandlerError>;
+pub(super) type Results = Result<Vec<Publication>, HandlerError>;
 
 fn result(queue: &str, number: u32) -> Publication {
     Publication::new("", queue, Message::new(number.to_string())).unwrap()
 }
 
-fn rejecting(queue: QueueDeclare) -> QueueDeclare {
+pub(super) fn rejecting(queue: QueueDeclare) -> QueueDeclare {
     queue.max_length(1).overflow(QueueOverflow::RejectPublish)
 }
 
 /// Starts a worker whose handler maps the number of a message to its results. Notes each call.
-async fn serve(
+pub(super) async fn serve(
     worker: Worker,
     results_of: impl Fn(u32) -> Results + Send + Sync + 'static,
 ) -> (Running, Seen<u32>) {
@@ -67,7 +67,7 @@ async fn a_full_queue_holds_up_only_its_own_results(stage: Stage) {
     };
     let (running, calls) = serve(client.worker(&jobs.name).concurrency(2), results_of).await;
     next.until_ready(20).await;
-    until("repeats", || client.metrics().published.rejected > 2).await;
+    until("repeats", || client.metrics().retries > 2).await;
 
     full.operator.queue_purge(&full.name).await.unwrap();
     full.until_ready(1).await;
@@ -200,7 +200,7 @@ async fn a_bad_result_fails_its_message_and_is_named() {
             };
             let (running, calls) = serve(stage.worker().retries(1, SECOND), results_of).await;
             stage.fill(0..5);
-            sleep(20 * SECOND).await;
+            sleep(35 * SECOND).await;
             running.stop().await;
 
             let parked = stage.broker.queue("work.parked").messages();

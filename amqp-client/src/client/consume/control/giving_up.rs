@@ -16,6 +16,30 @@ impl Control<'_> {
         }
     }
 
+    /// Whether a stop can [give up](Self::give_up) this message of a worker with `ordered_by`, and
+    /// the next worker gets it in its order.
+    pub(in crate::client) fn returns_in_key_order(self) -> bool {
+        self.received().is_some_and(|(received, source)| {
+            // A requeue goes behind the messages that a lowered prefetch has left in the queue.
+            let is_lowered = source.is_guarded || source.is_for_outage;
+            !is_lowered
+                && !self.is_from_stream()
+                && self.offset_in_stream().is_none()
+                && source.consumer.is_active()
+                && (received.limit()).returns_in_key_order(self.delivery.delivery_count())
+        })
+    }
+
+    /// Sends the requeue of this message, if a worker with `ordered_by` has held that back.
+    pub(in crate::client) fn send_requeue(self) {
+        if let Some((received, source)) = self.received()
+            && let Some(verdict) = self.delivery.verdict()
+            && source.held_back.remove(&received.message)
+        {
+            received.send_now(verdict);
+        }
+    }
+
     /// Leaves the message to the end of its consumer, which saves a copy, if the queue would drop
     /// the message at a requeue, or has just dropped it. The delivery then counts as requeued.
     pub(super) fn save_if_requeue_drops(self) {

@@ -8,6 +8,7 @@ use amqp_codec::{ReplyCode, ShortStr};
 use tokio::time::Instant;
 
 use super::SharedState;
+use super::held_back::HeldBack;
 use crate::api::{self, Channel, Consume, Consumer};
 use crate::client::consume::committer::Committer;
 use crate::client::consume::saved_copy::SavedCopy;
@@ -60,6 +61,7 @@ pub(in crate::client::consume) struct Source {
     /// Whether it has started with the limit of 1, to keep the queue alive in an outage.
     pub(in crate::client::consume) is_for_outage: bool,
     unsaved: Mutex<VecDeque<Unsaved>>,
+    pub(in crate::client::consume) held_back: HeldBack,
     /// Is used only if the queue may be a stream.
     pub(in crate::client::consume) track: Track,
     /// The number of the last change of the prefetch limit that the broker has answered. The lock
@@ -85,6 +87,7 @@ impl Source {
             inlet,
             shared: shared.clone(),
             unsaved: Mutex::default(),
+            held_back: HeldBack::new(shared.acks),
             track,
             answered_change: tokio::sync::Mutex::default(),
         })

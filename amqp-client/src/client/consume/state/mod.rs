@@ -11,10 +11,12 @@
 //! | [`unacked`] | whether the application may take one more delivery, over all its consumers |
 //! | [`replacement_plan`] | how a consumer is replaced, or that it must not be |
 //! | [`requeue_or_copy`] | how a message goes back to its queue |
+//! | [`key_order`] | how a worker with `ordered_by` hands its messages to the next one |
 //! | [`delivery_limit`] | what the count of a message means for its queue |
 
 mod delivery_limit;
 mod event;
+mod key_order;
 mod phase;
 mod poison_guard;
 mod prefetch;

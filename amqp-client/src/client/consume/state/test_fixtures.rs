@@ -33,6 +33,7 @@ pub(in crate::client) fn v4_0(queue: QueueDeclare) -> DeliveryLimit {
         broker: Behaviour {
             limits_deliveries: true,
             counts_requeues: true,
+            requeues_in_order: true,
             ..Behaviour::default()
         },
     }

@@ -9,6 +9,8 @@ pub(in crate::client) enum WhoAcks {
     InTransactions,
     /// A worker or a server settles each delivery when its handler returns.
     ByWorker,
+    /// The same, for a worker with `ordered_by`.
+    InKeyOrder,
     /// A worker takes each delivery at once, and collects batches.
     InBatches,
 }
@@ -16,7 +18,10 @@ pub(in crate::client) enum WhoAcks {
 impl WhoAcks {
     /// Whether the reader can be made to wait for its own settlements. An application may not
     /// settle anything before it has got more.
-    pub(super) fn come_unasked(self) -> bool {
-        matches!(self, WhoAcks::ByWorker | WhoAcks::InBatches)
+    pub(in crate::client::consume) fn come_unasked(self) -> bool {
+        matches!(
+            self,
+            WhoAcks::ByWorker | WhoAcks::InKeyOrder | WhoAcks::InBatches
+        )
     }
 }

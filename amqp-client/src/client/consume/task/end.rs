@@ -3,8 +3,8 @@
 //! 1. Hand out no more deliveries.
 //! 2. Wait for those that the application holds.
 //! 3. Cancel, and wait for cancel-ok. That makes the acks take effect, and lets the next single active consumer begin.
-//! 4. Requeue the unread deliveries with basic.nack, which does not count as a failure since
-//!    RabbitMQ 4.3. Save copies of those that the queue would drop.
+//! 4. Requeue the held-back and the unread deliveries with basic.nack, which does not count as a
+//!    failure since RabbitMQ 4.3. Save copies of those that the queue would drop.
 //! 5. Close the channel.
 
 use std::pin::Pin;
@@ -38,6 +38,9 @@ pub(in crate::client::consume) async fn end(
     facts: QueueFacts,
 ) {
     let shared = &source.shared;
+    if shared.acks == WhoAcks::InKeyOrder && source.limit(facts).returns_in_key_order(0) {
+        wait_for_running_calls(source).await;
+    }
     let was_dropped = shared.read(SubscriptionState::cause) == Some(Cause::Dropped);
     let known = shared.facts(facts);
     let consumer = &source.consumer;
@@ -60,7 +63,7 @@ pub(in crate::client::consume) async fn end(
         }
         if known.single_active == Fact::Yes
             || shared.acks == WhoAcks::InBatches
-            || (shared.acks == WhoAcks::ByWorker && may_vanish)
+            || (shared.acks.come_unasked() && may_vanish)
         {
             consumer.ended().await;
         } else if was_dropped || consumer.wait_for_unread(1).await.is_ok() {
@@ -80,6 +83,18 @@ pub(in crate::client::consume) async fn end(
     shared.handle(Trigger::Released);
     drop(handle);
     close(client, source, facts).await;
+}
+
+/// Step 2 without a deadline, because no message may overtake a running call of its key. The worker
+/// waits for these calls too, so a program that gives up on the worker ends this wait.
+async fn wait_for_running_calls(source: &Source) {
+    let is_dropped = |state: &SubscriptionState| state.cause() == Some(Cause::Dropped);
+    tokio::select! {
+        biased;
+        () = source.drained() => {}
+        _ = source.consumer.ended() => {}
+        () = source.shared.wait_for(is_dropped) => {}
+    }
 }
 
 /// Tells the guard how near to their limit the unread messages of a consumer were when it ended.
@@ -227,7 +242,8 @@ pub(in crate::client::consume) async fn commit_requeues(client: &ClientContext, 
 /// Whether to skip steps 3 and 4, to keep the order of a queue with a single active consumer. After a cancel, the next
 /// consumer gets later messages before the unread ones are back. A close does both in one step.
 ///
-/// A full prefetch limit proves that all acks are in effect.
+/// A full prefetch limit proves that all acks are in effect. A worker with `ordered_by` only waits
+/// for that proof for a while, because a duplicate does less harm than a broken order.
 async fn hands_over_by_closing(source: &Source, facts: QueueFacts) -> bool {
     let consumer = &source.consumer;
     let Some(room) = source
@@ -241,12 +257,21 @@ async fn hands_over_by_closing(source: &Source, facts: QueueFacts) -> bool {
         limit.requeue_or_copy(Occasion::HandOver, Returning::with_count(count))
             == RequeueOrCopy::Close
     };
-    closes(0)
-        && matches!(
-            timeout(cancel::REFILL_TIME, consumer.wait_for_unread(room as usize)).await,
-            Ok(Ok(()))
-        )
-        && closes(consumer.unread().highest_count.unwrap_or(0))
+    let is_exclusive = source.consume.method.exclusive;
+    let closes_for_keys = |count| {
+        source.shared.acks == WhoAcks::InKeyOrder
+            && consumer.is_active()
+            && limit.closes_for_key_order(count, is_exclusive)
+    };
+    if !closes(0) && !closes_for_keys(0) {
+        return false;
+    }
+
+    let held_back = source.held_back.tally();
+    let refill = consumer.wait_for_unread((room as usize).saturating_sub(held_back.messages));
+    let is_full = matches!(timeout(cancel::REFILL_TIME, refill).await, Ok(Ok(())));
+    let highest_count = held_back.highest_count.max(consumer.unread().highest_count);
+    (is_full && closes(highest_count.unwrap_or(0))) || highest_count.is_some_and(closes_for_keys)
 }
 
 fn report_unread(client: &ClientContext, source: &Source, facts: QueueFacts) {

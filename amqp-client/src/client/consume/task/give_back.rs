@@ -14,7 +14,8 @@ use crate::client::consume::state::{DeliveryLimit, Occasion, RequeueOrCopy};
 use crate::error::{OneLine, UsageError};
 use crate::proto;
 
-/// Requeues or saves the unread messages of a consumer that has ended.
+/// Requeues or saves the unread messages of a consumer that has ended, behind those that its worker
+/// has given up.
 pub(in crate::client::consume) async fn unread(
     client: &ClientContext,
     source: &Source,
@@ -27,6 +28,7 @@ pub(in crate::client::consume) async fn unread(
             source.save_later(&message);
         }
     }
+    source.held_back.send_all();
     consumer.requeue_unread();
     save_waiting(client, source, limit).await;
 }

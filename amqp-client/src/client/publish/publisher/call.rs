@@ -104,7 +104,7 @@ impl Publisher {
         // `Message` is a large struct, so this code takes care to move it only twice: into the future, then into the
         // channel's list of publishes in flight.
         async move {
-            let record = PublishRecord::new(&self.client.recorder, unsent.publication());
+            let mut record = PublishRecord::new(&self.client.recorder, unsent.publication());
             let number: u64 = self.queue.next_number();
             let ending = 'attempts: {
                 // The block keeps its variables out of the future.
@@ -127,7 +127,13 @@ impl Publisher {
                 {
                     break 'attempts Ok(());
                 }
-                rest.into_ending().await
+                let ending = rest.into_ending().await;
+                if self.options.leaves_refusals_to_caller
+                    && matches!(&ending, Err(failure) if failure.reason.is_nack_or_return())
+                {
+                    record.withdraw();
+                }
+                ending
             };
             let latency = record.began().elapsed();
             record.end(latency, id, ending)

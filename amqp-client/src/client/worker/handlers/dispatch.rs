@@ -28,6 +28,7 @@ pub(in crate::client) struct Handling {
     pub(in crate::client) consume: Consume,
     pub(in crate::client) concurrency: u16,
     pub(in crate::client) time_limit: Option<Duration>,
+    pub(in crate::client) in_progress: Arc<InProgress>,
 }
 
 impl Handling {
@@ -37,6 +38,7 @@ impl Handling {
             queue,
             concurrency: 10,
             time_limit: None,
+            in_progress: Arc::default(),
         }
     }
 
@@ -70,8 +72,9 @@ impl Handling {
 pub(in crate::client) struct Dispatch {
     pub(in crate::client) consume: Consume,
     pub(in crate::client) acks: WhoAcks,
-    /// The most deliveries in progress, apart from the retries that wait in memory.
+    /// The most deliveries in progress, apart from the retries and results that wait.
     pub(in crate::client) limit: u16,
+    pub(in crate::client) in_progress: Arc<InProgress>,
     pub(in crate::client) scheduler: RetryScheduler,
     pub(in crate::client) signal: Arc<StopSignal>,
     pub(in crate::client) calls: Arc<Calls>,
@@ -108,13 +111,13 @@ pub(in crate::client) async fn each(
 
 fn start_dispatcher(subscription: Subscription, options: Dispatch, start: Start) -> Running {
     let signal = options.signal.clone();
-    let in_progress = Arc::<InProgress>::default();
+    let in_progress = options.in_progress.clone();
 
     // The caller may be outside of the runtime's threads, as the body of `main` is. From there,
     // each delivery would wake another thread.
     let (end, dispatching) = oneshot::channel();
     let reader = subscription.reader();
-    let dispatcher = dispatch(reader, options, in_progress.clone(), start, end);
+    let dispatcher = dispatch(reader, options, start, end);
     Running {
         subscription,
         signal,
@@ -128,12 +131,12 @@ fn start_dispatcher(subscription: Subscription, options: Dispatch, start: Start)
 async fn dispatch(
     reader: Reader,
     options: Dispatch,
-    in_progress: Arc<InProgress>,
     mut start: Start,
     mut end: oneshot::Sender<()>,
 ) -> Tasks {
     let Dispatch {
         limit,
+        in_progress,
         mut scheduler,
         signal: stop,
         ..
@@ -141,7 +144,7 @@ async fn dispatch(
     let mut tasks = Tasks::default();
     let mut sweep = pin!(sleep(SWEEP_INTERVAL));
     loop {
-        let has_room = scheduler.has_room(in_progress.count(), limit.into());
+        let has_room = scheduler.has_room(in_progress.occupying(), limit.into());
         tokio::select! {
             biased;
             () = end.closed() => return tasks,

@@ -81,11 +81,13 @@ pub(in crate::client) struct Turn {
 }
 
 impl Turn {
-    /// Waits for the turn, and runs `work`, unless the broker has taken the delivery back meanwhile.
+    /// Waits for the turn, and runs `work`, unless the broker has taken the delivery back meanwhile,
+    /// or a stop can leave it to the next worker.
     pub(in crate::client) async fn run<W: Future<Output = ()>, F: Future<Output = bool>>(
         self,
         delivery: &Delivery,
         work: impl FnOnce() -> W,
+        is_stopping: impl Fn() -> bool,
         has_stopped: impl Fn() -> F,
     ) {
         let earlier = match self.earlier {
@@ -98,15 +100,19 @@ impl Turn {
         }
 
         let permit = self.running.acquire().await;
-        if earlier == Some(End::WentBack) {
-            Control::of(delivery).give_up();
+        let control = Control::of(delivery);
+        if earlier == Some(End::WentBack) || (is_stopping() && control.returns_in_key_order()) {
+            control.give_up();
         } else if delivery.is_outstanding() {
             work().await;
         }
-        let end = match delivery.verdict().is_some_and(Verdict::is_requeue) && has_stopped().await {
-            true => End::WentBack,
-            false => End::Done,
-        };
+        let mut end = End::Done;
+        if delivery.verdict().is_some_and(Verdict::is_requeue) {
+            match has_stopped().await {
+                true => end = End::WentBack,
+                false => control.send_requeue(),
+            }
+        }
         // A message that already waits for the permit goes before the next one of this key.
         drop(permit);
         let _ = self.ending.send(end);
@@ -139,13 +145,22 @@ mod tests {
             let [first, second, third] = [(); 3].map(|()| turns.take(&delivery));
             match is_aborted {
                 true => drop(first),
-                false => first.run(&delivery, || async {}, || async { true }).await,
+                false => {
+                    first
+                        .run(&delivery, || async {}, || true, || async { true })
+                        .await
+                }
             }
 
             let mut handled = 0;
             for turn in [second, third] {
-                turn.run(&delivery, || async { handled += 1 }, || async { true })
-                    .await;
+                turn.run(
+                    &delivery,
+                    || async { handled += 1 },
+                    || true,
+                    || async { true },
+                )
+                .await;
             }
             assert_eq!(handled, if is_aborted { 0 } else { 2 });
         }

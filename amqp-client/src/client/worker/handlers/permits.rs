@@ -6,14 +6,19 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::Notify;
 
 /// Only one task may wait at a time.
-#[derive(Default)]
-pub(super) struct InProgress {
+#[derive(Debug, Default)]
+pub(in crate::client) struct InProgress {
     count: AtomicUsize,
+    /// How many of them occupy no handler.
+    set_aside: AtomicUsize,
     has_fallen: Notify,
 }
 
 /// Counts one delivery until it is dropped. Drop the delivery first, because that may requeue it.
 pub(in crate::client) struct Permit(Arc<InProgress>);
+
+/// Lets the dispatcher start another delivery, until it is dropped.
+pub(in crate::client) struct SetAside<'p>(&'p InProgress);
 
 impl InProgress {
     pub(super) fn add(self: &Arc<Self>) -> Permit {
@@ -25,7 +30,28 @@ impl InProgress {
         self.count.load(Ordering::Acquire)
     }
 
-    /// Waits until a delivery is over that was in progress at the last call. Is cancel safe.
+    /// The deliveries that occupy a handler.
+    pub(super) fn occupying(&self) -> usize {
+        self.count().saturating_sub(self.count_set_aside())
+    }
+
+    pub(in crate::client) fn count_set_aside(&self) -> usize {
+        self.set_aside.load(Ordering::Relaxed)
+    }
+
+    /// Frees the handler of a delivery that only waits, unless `most` have done so.
+    pub(in crate::client) fn set_aside(&self, most: usize) -> Option<SetAside<'_>> {
+        let add = |count| (count < most).then_some(count + 1);
+        (self
+            .set_aside
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, add))
+        .ok()?;
+        self.has_fallen.notify_one();
+        Some(SetAside(self))
+    }
+
+    /// Waits until a delivery is over or set aside that was in progress at the last call. Is cancel
+    /// safe.
     pub(super) async fn one_is_over(&self) {
         self.has_fallen.notified().await;
     }
@@ -41,5 +67,11 @@ impl Drop for Permit {
     fn drop(&mut self) {
         self.0.count.fetch_sub(1, Ordering::Release);
         self.0.has_fallen.notify_one();
+    }
+}
+
+impl Drop for SetAside<'_> {
+    fn drop(&mut self) {
+        self.0.set_aside.fetch_sub(1, Ordering::Relaxed);
     }
 }

@@ -3,52 +3,84 @@
 //! The delivery stays unacked in its own task, so it holds up no other. Each interruption of the
 //! consumer counts against its delivery limit, so the wait takes the precautions of an outage.
 
-use std::borrow::Cow;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
+use super::destinations::Destinations;
+use super::return_budget::ReturnBudget;
 use super::{name, needs_results};
-use crate::client::backoff::Backoff;
 use crate::client::consume::control::Control;
 use crate::client::consume::delivery::{Delivery, Verdict};
+use crate::client::metrics::recorder::Recorder;
 use crate::client::publish::failure::{FailureReason, NotSentReason, PublishFailure};
+use crate::client::worker::handlers::dispatch::Handling;
 use crate::client::worker::handlers::error::excerpt;
-use crate::client::worker::health_problems::{LONG_WAIT, Problem};
+use crate::client::worker::handlers::permits::{InProgress, SetAside};
+use crate::client::worker::health_problems::{LONG_WAIT, Problem, Problems};
 use crate::client::worker::retries::retry_or_park::RetryOrPark;
+use crate::client::worker::worker_state::WorkerState;
 use crate::error::Chain;
+use crate::message::Publication;
+use crate::mutex::Mutex;
 
 /// How often a wait looks at its delivery and at the stop. One timer serves all messages, because a
 /// timer for each would cost a tenth more.
 const TICK: Duration = Duration::from_secs(1);
 
+/// How many deliveries of a worker can wait.
+pub(in crate::client::worker) struct Capacity {
+    /// If so many occupy a handler, the worker handles no other message.
+    pub(in crate::client::worker) handlers: usize,
+    /// So many more can wait without a handler, if the broker refuses their results.
+    pub(in crate::client::worker) spare: usize,
+}
+
 /// What the waits of one worker share.
 pub(super) struct Waiters {
+    pub(super) destinations: Destinations,
+    pub(super) return_budget: Mutex<ReturnBudget>,
+    pub(super) recorder: Arc<Recorder>,
+    problems: Arc<Problems>,
     ticks: Notify,
     /// How many deliveries are held up.
     held_up: AtomicUsize,
-    /// With so many, the worker handles no other message.
-    room: usize,
+    in_progress: Arc<InProgress>,
+    capacity: Capacity,
 }
 
 impl Waiters {
-    pub(super) fn new(room: u16) -> Self {
+    pub(super) fn new(client: &WorkerState, handling: &Handling, capacity: Capacity) -> Self {
         Waiters {
+            destinations: Destinations::new(client.consume.clone(), &handling.queue),
+            return_budget: Mutex::default(),
+            recorder: client.consume.recorder.clone(),
+            problems: client.problems.clone(),
             ticks: Notify::new(),
             held_up: AtomicUsize::new(0),
-            room: room.into(),
+            in_progress: handling.in_progress.clone(),
+            capacity,
         }
     }
 
     pub(super) async fn tick(&self) -> ! {
+        let mut _reported: Vec<Problem> = Vec::new();
         loop {
             sleep(TICK).await;
             self.ticks.notify_waiters();
+            let texts = self.destinations.review().into_iter();
+            _reported = texts.map(|text| self.problems.report(text)).collect();
         }
+    }
+
+    fn are_all_handlers_held_up(&self) -> bool {
+        let held_up = self.held_up.load(Ordering::Relaxed);
+        held_up >= self.capacity.handlers + self.in_progress.count_set_aside()
     }
 
     pub(super) fn next_tick(&self) -> Notified<'_> {
@@ -57,35 +89,43 @@ impl Waiters {
 }
 
 /// Its methods return `None` once the delivery has left this worker.
-pub(super) struct Wait<'w> {
+pub(super) struct WaitingDelivery<'w> {
     waiters: &'w Waiters,
     delivery: &'w Delivery,
     failures: &'w RetryOrPark,
     since: Instant,
-    backoff: Backoff,
     /// Whether an attempt has failed or has taken long, and the precautions are taken.
     is_held_up: bool,
-    is_blocked: bool,
-    /// What the last attempt has left unconfirmed, and why.
-    cause: Cow<'static, str>,
+    obstacle: Obstacle,
+    set_aside: Option<SetAside<'w>>,
+    /// The result that has last met the obstacle, and the failure.
+    cause: Option<String>,
     problem: Option<Problem>,
 }
 
-impl<'w> Wait<'w> {
+#[derive(Clone, Copy, PartialEq)]
+enum Obstacle {
+    /// A nack or a return, which [`Destinations`] reports.
+    Refusal,
+    Alarm,
+    Other,
+}
+
+impl<'w> WaitingDelivery<'w> {
     pub(super) fn new(
         waiters: &'w Waiters,
         delivery: &'w Delivery,
         failures: &'w RetryOrPark,
     ) -> Self {
-        Wait {
+        WaitingDelivery {
             waiters,
             delivery,
             failures,
             since: Instant::now(),
-            backoff: Backoff::steady(),
             is_held_up: false,
-            is_blocked: false,
-            cause: "the broker has not confirmed a result".into(),
+            obstacle: Obstacle::Other,
+            set_aside: None,
+            cause: None,
             problem: None,
         }
     }
@@ -105,31 +145,57 @@ impl<'w> Wait<'w> {
         }
     }
 
-    /// Health now reports the wait, and a stop ends the attempt.
+    /// Health now reports the wait, and a stop ends the attempts.
     async fn take_long(&mut self) -> Option<()> {
-        self.end_if_stopped().await?;
+        if self.failures.stop.has_come().await {
+            self.leave().await;
+            return None;
+        }
         self.protect_delivery().await;
         self.report();
         Some(())
     }
 
-    pub(super) async fn pause_after(&mut self, failure: &PublishFailure) -> Option<()> {
+    /// Notes that a result has to wait for its turn, because the broker has refused others.
+    pub(super) fn note_turn(&mut self, result: &Publication) {
+        self.obstacle = Obstacle::Refusal;
+        (self.cause).get_or_insert_with(|| format!("{} has had no turn", name(result)));
+        self.free_handler();
+    }
+
+    /// Notes the failure of a result that is to be repeated.
+    pub(super) async fn note_failure(&mut self, failure: &PublishFailure) -> Option<()> {
         let result = name(&failure.publication);
-        self.cause = excerpt(&format!("{result}: {}", Chain(&failure.reason))).into();
-        self.is_blocked = matches!(
-            failure.reason,
-            FailureReason::NotSent(NotSentReason::Blocked)
-        );
+        self.cause = Some(excerpt(&format!("{result}: {}", Chain(&failure.reason))));
+        self.obstacle = match &failure.reason {
+            reason if reason.is_nack_or_return() => Obstacle::Refusal,
+            FailureReason::NotSent(NotSentReason::Blocked) => Obstacle::Alarm,
+            _ => Obstacle::Other,
+        };
         self.end_if_gone()?;
         self.protect_delivery().await;
+        Some(())
+    }
 
-        let pause = timeout(self.backoff.next(), self.failures.stop.stopped());
-        let _ = self.during(pause).await?;
-        self.end_if_stopped().await?;
-        self.end_if_gone()
+    fn cause(&self) -> &str {
+        let cause = self.cause.as_deref();
+        cause.unwrap_or("the broker has not confirmed a result")
+    }
+
+    /// A refusal concerns one destination, so the messages for others can go on.
+    fn free_handler(&mut self) {
+        if self.obstacle == Obstacle::Refusal && self.set_aside.is_none() {
+            let Waiters {
+                in_progress,
+                capacity,
+                ..
+            } = self.waiters;
+            self.set_aside = in_progress.set_aside(capacity.spare);
+        }
     }
 
     async fn protect_delivery(&mut self) {
+        self.free_handler();
         if !std::mem::replace(&mut self.is_held_up, true) {
             self.waiters.held_up.fetch_add(1, Ordering::Relaxed);
             Control::of(self.delivery).note_survived();
@@ -137,22 +203,29 @@ impl<'w> Wait<'w> {
         }
         // After an interruption in an outage, the worker takes one message at a time. That costs
         // nothing only if no other message could go on.
-        if self.is_blocked || self.waiters.held_up.load(Ordering::Relaxed) >= self.waiters.room {
+        if self.obstacle == Obstacle::Alarm || self.waiters.are_all_handlers_held_up() {
             Control::of(self.delivery).note_outage();
         }
     }
 
     fn report(&mut self) {
+        if self.obstacle == Obstacle::Refusal {
+            self.problem = None;
+            return;
+        }
         let RetryOrPark { queue, client, .. } = self.failures;
         if self.problem.is_none() {
             tracing::warn!(
                 ?queue,
                 message_id = self.delivery.message_id().map(tracing::field::debug),
-                cause = ?self.cause,
+                cause = ?self.cause(),
                 "a message waits until its results are confirmed"
             );
         }
-        let why = format!("the worker of {queue:?} waits to publish ({})", self.cause);
+        let why = format!(
+            "the worker of {queue:?} waits to publish ({})",
+            self.cause()
+        );
         self.problem = Some(client.problems.report(why));
     }
 
@@ -165,23 +238,22 @@ impl<'w> Wait<'w> {
         None
     }
 
-    async fn end_if_stopped(&self) -> Option<()> {
-        let Wait {
+    /// Gives up the results, because the delivery is gone or the worker stops.
+    pub(super) async fn leave(&self) {
+        let WaitingDelivery {
             delivery, failures, ..
         } = self;
-        if !failures.stop.has_come().await {
-            return Some(());
+        if self.end_if_gone().is_none() {
+            return;
         }
-        if delivery.verdict() == Some(Verdict::Ack) {
-            failures.reports.lost_results(delivery);
-        } else {
-            failures.give_up_waiting(delivery, &self.cause).await;
+        match delivery.verdict() == Some(Verdict::Ack) {
+            true => failures.reports.lost_results(delivery),
+            false => failures.give_up_waiting(delivery, self.cause()).await,
         }
-        None
     }
 }
 
-impl Drop for Wait<'_> {
+impl Drop for WaitingDelivery<'_> {
     fn drop(&mut self) {
         let held_up = &self.waiters.held_up;
         held_up.fetch_sub(self.is_held_up.into(), Ordering::Relaxed);

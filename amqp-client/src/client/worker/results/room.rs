@@ -1,0 +1,60 @@
+//! Asks the broker how many results fit into the limited queues on their route. Unlike another
+//! attempt, that leaves no copy in the other queues.
+
+use std::sync::Arc;
+
+use amqp_codec::ShortStr;
+
+use super::window::Room;
+use crate::client::consume::client_context::ClientContext;
+use crate::client::session::connections::Route;
+use crate::client::session::pool::Pool;
+use crate::client::topology::facts::{Fact, QueueFacts};
+use crate::declare::QueueType;
+use crate::error::Error;
+use crate::message::Publication;
+
+pub(super) enum Answer {
+    Room(Room),
+    /// Has the local name of the queue.
+    Full(ShortStr<'static>),
+}
+
+/// Fails if a queue is missing or down, or if the user may not ask.
+pub(super) async fn ask(client: &ClientContext, result: &Publication) -> Result<Answer, Error> {
+    // With only one queue, an attempt is as harmless, and more exact.
+    if result.exchange.is_empty() && client.topology.has_one_queue(result) {
+        return Ok(Answer::Room(Room::Unknown));
+    }
+
+    let mut least: Option<u64> = None;
+    for (queue, facts) in client.topology.sure_queues(result) {
+        let Some(limit) = limit_to_ask_for(facts) else {
+            continue;
+        };
+        let name = &client.topology.name(&queue)?;
+        let inspect = |pool: Arc<Pool>| async move { pool.inspect(name).await };
+        let found = (client.connections).on_connection(Route::SecondConnection, inspect);
+        match room(facts, limit, found.await?.message_count.into()) {
+            0 => return Ok(Answer::Full(queue)),
+            room => least = Some(least.map_or(room, |least| least.min(room))),
+        }
+    }
+    Ok(Answer::Room(least.map_or(Room::Unknown, Room::For)))
+}
+
+/// The broker tells no client the bytes of a queue. And a question counts as a use, which would keep
+/// an abandoned queue from expiring.
+fn limit_to_ask_for(facts: QueueFacts) -> Option<u64> {
+    let is_worth_asking = facts.rejects_publish == Fact::Yes && facts.is_temporary != Fact::Yes;
+    facts.max_length.filter(|_| is_worth_asking)
+}
+
+/// A quorum queue that was full goes on refusing until it has drained to 80 %.
+fn room(facts: QueueFacts, limit: u64, length: u64) -> u64 {
+    let may_be_quorum = facts.queue_type != Some(QueueType::Classic);
+    match may_be_quorum && length > limit - limit.div_ceil(5) {
+        true => 0,
+        false => limit.saturating_sub(length),
+    }
+}
