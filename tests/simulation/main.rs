@@ -1,6 +1,7 @@
 //! Deterministic simulations over a simulated network, each from one seed and in virtual time. [`service`] runs whole
-//! services with `Client`, and [`price`] measures short programs without a fault. The other modules
-//! run connections, their driver included, against a model of a broker:
+//! services with `Client`, [`events`] workers with several subscribers or many stops, and [`price`]
+//! measures short programs without a fault. The other modules run connections,
+//! their driver included, against a model of a broker:
 //!
 //! - The client is the real one: [`Connection::open_over`](amqp_client::Connection::open_over) one end of a stream that
 //!   [`network`] makes. Client, broker and programs are tasks of one runtime with a single thread and a paused clock.
@@ -25,6 +26,7 @@
 
 mod broker;
 mod checks;
+mod events;
 mod explain;
 mod journal;
 mod log;
@@ -54,6 +56,11 @@ const CONNECTIONS: Simulation = Simulation {
 const SERVICES: Simulation = Simulation {
     filter: "services_hold",
     simulate: |seed, record| service::simulate(seed, None, record),
+};
+
+const EVENTS: Simulation = Simulation {
+    filter: "events_keep",
+    simulate: events::simulate,
 };
 
 fn simulate(seed: u64, plan: Plan, record: bool) -> Report {
@@ -205,6 +212,11 @@ fn services_hold_their_invariants() {
         ("reply", 7),
     ];
     run(SERVICES, 80, 400, service::REACHED, &cases);
+}
+
+#[test]
+fn events_keep_their_order_and_have_few_copies() {
+    run(EVENTS, 20, 20, &[], events::CASES);
 }
 
 /// The checks find a broker that lies, so that they can fail.
