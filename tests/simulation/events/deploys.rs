@@ -101,6 +101,12 @@ impl Plan {
         }
     }
 
+    /// Before 4.3, a message that has not begun goes back to a quorum queue only once.
+    fn stops_quickly(&self, version: Version) -> bool {
+        let goes_back_once = (self.kind, version) == (QueueType::Quorum, Version::V4_0);
+        self.keeps_order(version) && (!goes_back_once || self.stops == 1)
+    }
+
     fn topology(&self) -> Topology {
         let orders = durable("orders", self.kind);
         let orders = orders.when(self.is_single_active, QueueDeclare::single_active_consumer);
@@ -184,7 +190,7 @@ async fn work(stage: &Stage, plan: &Plan, stop: impl Future<Output = ()>) {
     worker.run_with_results(pack, stop).await.unwrap();
 
     let took = stopped_at.elapsed();
-    if took > call + Duration::from_secs(1) && plan.keeps_order(stage.version) {
+    if took > call + Duration::from_secs(1) && plan.stops_quickly(stage.version) {
         journal.fault(format_args!("a stop takes {took:?}: {plan:?}"));
     }
     client.close().await.unwrap();

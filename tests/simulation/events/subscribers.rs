@@ -30,11 +30,11 @@ struct Plan {
 
 impl Plan {
     /// The results that are under way at the first nack leave a copy each. After that, a stated
-    /// limit allows none.
+    /// limit allows one a minute.
     fn most_copies(&self) -> usize {
         let under_way = usize::from(self.concurrency).min(ORDERS);
         if self.is_stated {
-            return under_way;
+            return under_way + self.down.as_secs() as usize / 60;
         }
         // The pauses grow to 5 seconds on average. Once the queue is read, each refill ends with a
         // nack, and some pauses are too short.

@@ -139,7 +139,33 @@ const SHARED_LISTINGS: Family = Family {
     ..NARROW
 };
 
-const FAMILIES: [Family; 9] = [
+const ORDERED_STOPS: Family = Family {
+    properties: &[
+        Ordinary,
+        AutoDelete,
+        SingleActive,
+        Expires,
+        Ttl,
+        Bytes,
+        Limit0,
+        Limit1,
+        Limit5,
+        Unlimited,
+        Delayed,
+    ],
+    stated: &[
+        Stated::All,
+        Stated::Partly,
+        Stated::Nothing,
+        Stated::AllButPolicy,
+    ],
+    interfaces: &[Ordered],
+    events: &[Stop],
+    paces: &[Pace::Slow],
+    ..GENERAL
+};
+
+const FAMILIES: [Family; 10] = [
     GENERAL,
     SHARED_LISTINGS,
     TRANSACTIONS,
@@ -149,6 +175,7 @@ const FAMILIES: [Family; 9] = [
     NO_SECOND_DELIVERY,
     READERS,
     OBSTRUCTED_SAVES,
+    ORDERED_STOPS,
 ];
 
 pub(crate) fn every_world() -> BTreeSet<World> {
@@ -246,7 +273,7 @@ fn history_fits(world: World) -> bool {
 
 fn interface_fits(world: World) -> bool {
     match world.interface {
-        Subscription | Worker | Batches | ListAndRead | Tx | Get => true,
+        Subscription | Worker | Ordered | Batches | ListAndRead | Tx | Get => true,
         DrainJob => matches!(world.property, Ordinary | SingleActive | Limit5),
         // After a listing nobody uses the queue, so it expires whatever the program has done.
         Listing => world.property != Expires,
@@ -254,7 +281,10 @@ fn interface_fits(world: World) -> bool {
 }
 
 fn event_fits(world: World) -> bool {
-    let is_consumer = matches!(world.interface, Subscription | Worker | Batches | Tx);
+    let is_consumer = matches!(
+        world.interface,
+        Subscription | Worker | Ordered | Batches | Tx
+    );
     let is_quorum = world.kind == Kind::Quorum;
     match world.event {
         Calm => true,

@@ -48,6 +48,7 @@ pub(crate) async fn run(process: &Arc<Process>) -> Result {
         Interface::Listing => {}
         Interface::Subscription
         | Interface::Worker
+        | Interface::Ordered
         | Interface::Batches
         | Interface::DrainJob
         | Interface::ListAndRead => consume(process, &channel).await?,

@@ -58,7 +58,10 @@ pub(crate) static PRICES: &[Price] = &[
         harms: &[Harm::Reorders],
         worlds: Worlds::Reading(|world| {
             let has_failed = world.kind == Kind::Quorum && world.history != History::Fresh;
-            world.event == Event::Stop && (has_failed || world.stated != Stated::All)
+            // With `ordered_by`, the client pays that failure if it can drop no message.
+            let closes =
+                world.interface == Interface::Ordered && world.dead_letters == DeadLetters::ByKey;
+            world.event == Event::Stop && ((has_failed && !closes) || world.stated != Stated::All)
         }),
     },
     Price {

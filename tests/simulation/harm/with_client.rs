@@ -28,7 +28,9 @@ pub(crate) async fn run(process: &Arc<Process>) -> Result {
         Interface::Subscription | Interface::DrainJob | Interface::ListAndRead => {
             subscribe(process, &client).await?;
         }
-        Interface::Worker | Interface::Batches => work(process, &client).await?,
+        Interface::Worker | Interface::Ordered | Interface::Batches => {
+            work(process, &client).await?
+        }
         Interface::Tx => commit_each(process, &client).await?,
         Interface::Get => poll(process, &client).await?,
     }
@@ -63,7 +65,10 @@ async fn subscribe(process: &Arc<Process>, client: &Client) -> Result {
 async fn work(process: &Arc<Process>, client: &Client) -> Result {
     let world = process.scene.world;
     let worker = client.worker(&process.scene.queue.name);
-    let worker = worker.concurrency(world.concurrency());
+    let mut worker = worker.concurrency(world.concurrency());
+    if world.interface == Interface::Ordered {
+        worker = worker.ordered_by(|_| ());
+    }
     let worker = match world.access {
         Access::Full => worker,
         // This user may not declare retry queues.

@@ -109,6 +109,8 @@ words! {
     Interface {
         Subscription = "subscription",
         Worker = "worker",
+        /// A worker with `ordered_by`, whose messages all have one key.
+        Ordered = "ordered",
         Batches = "batches",
         /// A subscription that ends when no message has come for 150 ms.
         DrainJob = "drain-job",

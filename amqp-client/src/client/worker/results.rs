@@ -166,6 +166,11 @@ fn needs_results(delivery: &Delivery) -> bool {
     delivery.is_outstanding() || delivery.verdict() == Some(Verdict::Ack)
 }
 
+/// Whether the next worker would get the message after a stop.
+fn comes_again(delivery: &Delivery) -> bool {
+    delivery.verdict().is_none() && Control::of(delivery).offset_in_stream().is_none()
+}
+
 /// Looks for a result that the client itself would refuse.
 fn find_invalid(results: &[Publication], failures: &RetryOrPark) -> Option<Failed> {
     let session = failures.client.consume.connections.open_session();

@@ -52,8 +52,9 @@ async fn a_gap_is_waited_out_with_two_lines_in_the_log() {
     assert!(health.contains("'shop' with the key 'late'"), "{health}");
 
     bind(&stage, "work.dead", "late").await;
-    sleep(15 * SECOND).await;
+    sleep(3 * SECOND).await;
     assert_eq!(stage.client.health().not_ready(), []);
+    sleep(12 * SECOND).await;
     for numbers in [calls.all(), stage.ready("open"), stage.ready("work.dead")] {
         assert_eq!(sorted(numbers), Vec::from_iter(0..50));
     }
@@ -123,7 +124,7 @@ async fn neither_a_full_subscriber_nor_a_stop_floods_the_others() {
     sleep(SECOND).await;
     stage.fill(1..200);
 
-    sleep(290 * SECOND).await;
+    sleep(55 * SECOND).await;
     let health = stage.client.health().to_string();
     assert!(health.contains("the queue 'full' is full"), "{health}");
     running.stop().await;
@@ -145,4 +146,57 @@ async fn health_says_that_a_worker_waits_for_its_own_queue() {
         assert!(health.contains("waits for its own queue"), "{health}");
         running.stop().await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_repeats_for_many_keys_share_one_rate() {
+    let stage = shop().await;
+    // A limit in bytes allows no question for the length.
+    let small = QueueDeclare::new("small").durable().queue_type(Classic);
+    let small = small
+        .max_length_bytes(0)
+        .overflow(QueueOverflow::RejectPublish);
+    stage
+        .client
+        .declare(Topology::new().queue(small))
+        .await
+        .unwrap();
+    bind(&stage, "small", "open.*").await;
+    stage.fill(0..200);
+    let results_of = |number| event(&format!("open.{number}"), number);
+    let (running, _) = serve(stage.worker().prefetch(200), results_of).await;
+
+    sleep(300 * SECOND).await;
+    let before = stage.broker.queue("open").ready();
+    sleep(300 * SECOND).await;
+    // Ten keys have a repeat every 5 seconds each.
+    let copies = stage.broker.queue("open").ready() - before;
+    assert!((450..750).contains(&copies), "{copies}");
+    running.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn on_a_headers_exchange_a_full_tenant_holds_up_no_other() {
+    let stage = shop().await;
+    let tenant = |name| Binding::queue(name).to("tenants").argument("tenant", name);
+    let tenants = ExchangeDeclare::new("tenants", ExchangeKind::Headers);
+    let topology = Topology::new().exchange(tenants).binding(tenant("open"));
+    stage
+        .client
+        .declare(topology.binding(tenant("full")))
+        .await
+        .unwrap();
+    let results_of = |number: u32| {
+        let name = if number < 5 { "full" } else { "open" };
+        let message = Message::new(number.to_string()).header("tenant", name);
+        Ok(vec![Publication::new("tenants", "", message)?])
+    };
+    let (running, _) = serve(stage.worker(), results_of).await;
+    stage.fill(0..5);
+    sleep(30 * SECOND).await;
+
+    stage.fill(5..105);
+    sleep(SECOND).await;
+    assert_eq!(stage.broker.queue("open").ready(), 100);
+    running.stop().await;
 }

@@ -13,7 +13,10 @@ use super::batches::simulated::{KINDS, SECOND, Simulated};
 use crate::fixtures::queue::{Queue, Running, Seen, Stage, number, sorted};
 use crate::support::*;
 
-on_each_stage!(a_full_queue_holds_up_only_its_own_results);
+on_each_stage!(
+    a_full_queue_holds_up_only_its_own_results,
+    a_stop_gives_the_messages_of_a_key_back_in_order
+);
 
 const VERSIONS: [Version; 2] = [Version::V4_0, Version::V4_3];
 
@@ -76,6 +79,36 @@ async fn a_full_queue_holds_up_only_its_own_results(stage: Stage) {
     assert_eq!(sorted(next.rest().await), Vec::from_iter(0..20));
     assert_eq!(full.rest().await, [0]);
     assert!(jobs.rest().await.is_empty());
+}
+
+/// The acks of the last calls fetch further messages, which RabbitMQ must not put in front.
+async fn a_stop_gives_the_messages_of_a_key_back_in_order(stage: Stage) {
+    let jobs = Queue::with(stage, Quorum, |queue| queue.delivery_limit(20)).await;
+    jobs.fill(0..300).await;
+    let client = jobs.client_that_knows().await;
+    let calls = Seen::default();
+    let noted = calls.clone();
+    let (stopping, signal) = tokio::sync::watch::channel(());
+    let handle = move |job: Arc<Delivery>| {
+        noted.push(number(job.body()));
+        let mut signal = signal.clone();
+        async move {
+            let _ = signal.changed().await;
+            sleep(SECOND / 10).await;
+            Ok::<_, HandlerError>(None)
+        }
+    };
+    let stop = async {
+        calls.at_least(5).await;
+        drop(stopping);
+    };
+    let worker = client.worker(&jobs.name).prefetch(100);
+    let worker = worker.ordered_by(|job| number(job.body()) % 5);
+    worker.run_with_results(handle, stop).await.unwrap();
+
+    assert_eq!(sorted(calls.all()), [0, 1, 2, 3, 4]);
+    jobs.until_ready(295).await;
+    assert_eq!(jobs.rest().await, Vec::from_iter(5..300));
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -300,6 +333,30 @@ async fn no_result_is_sent_for_a_delivery_that_the_broker_has_taken_back() {
         run.await.unwrap();
         assert_eq!(stage.ready("next"), [2], "{delay:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_high_prefetch_puts_no_more_waiting_messages_at_risk() {
+    let low_limit = |queue: QueueDeclare| queue.delivery_limit(3);
+    let stage = Simulated::with(Version::V4_3, Quorum, low_limit, |options| options);
+    let stage = with_targets(stage.await).await;
+    stage.fill(0..50);
+    let results_of = |number| Ok(vec![result("full", number)]);
+    let (running, _) = serve(stage.worker().prefetch(100), results_of).await;
+    for _ in 0..8 {
+        sleep(3 * SECOND).await;
+        cut(&stage.broker);
+    }
+    running.stop().await;
+    assert_eq!(stage.ready("work.dead").len(), 0);
+
+    // A stop parks the waiting messages of a stream.
+    let stage = with_targets(Simulated::new(Stream).await).await;
+    stage.fill(0..50);
+    let (running, _) = serve(stage.worker().prefetch(100), results_of).await;
+    sleep(10 * SECOND).await;
+    running.stop().await;
+    assert_eq!(stage.ready("work.parked").len(), 10);
 }
 
 #[tokio::test(start_paused = true)]

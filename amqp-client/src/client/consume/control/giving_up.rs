@@ -25,7 +25,7 @@ impl Control<'_> {
             !is_lowered
                 && !self.is_from_stream()
                 && self.offset_in_stream().is_none()
-                && source.consumer.is_active()
+                && source.held_back.is_open()
                 && (received.limit()).returns_in_key_order(self.delivery.delivery_count())
         })
     }

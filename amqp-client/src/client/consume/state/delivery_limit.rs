@@ -62,7 +62,7 @@ impl DeliveryLimit {
     // ----- the limit -----
 
     /// `None` if the queue has no limit, as far as the client knows.
-    pub(super) fn get(&self) -> Option<u64> {
+    fn get(&self) -> Option<u64> {
         let has_default = self.broker.limits_deliveries && self.is_possible();
         let default = has_default.then_some(DEFAULT_LIMIT);
         self.facts.delivery_limit.or(default)

@@ -30,17 +30,21 @@ impl DeliveryLimit {
             || facts.is_temporary == Fact::Yes
             || facts.expires_messages == Fact::Yes
             || facts.may_drop_head();
+        // Handling the message takes no risk. So it fails again only if the queue keeps its dead
+        // letters, and if later stops can requeue it for free.
+        let may_fail_again =
+            facts.dead_letter_exchange == Fact::Yes && !self.broker.counts_requeues;
+        let affords_failure =
+            self.affords_failure_for_order(count) && (count == 0 || may_fail_again);
         let is_in_order = match facts.single_active {
             Fact::Unknown => false,
-            Fact::Yes => self.affords_failure_for_order(count),
-            Fact::No if !self.is_possible() => true,
+            Fact::Yes | Fact::No if !self.is_possible() => true,
+            Fact::Yes => affords_failure,
             Fact::No if !self.broker.counts_requeues => self.survives_failure(count),
-            // Without a limit, such a broker puts a requeued message at the back. And the guard
-            // would change the order if the count made the next worker isolate the message.
+            // Without a limit, such a broker puts a requeued message at the back. Before the default
+            // limit, RabbitMQ also shuffles more than 32 that go back together.
             Fact::No => {
-                self.get().is_some_and(|limit| limit < u64::MAX)
-                    && self.affords_failure_for_order(count)
-                    && !self.affords_isolation(count.saturating_add(1))
+                affords_failure && self.broker.limits_deliveries && self.or_default() < u64::MAX
             }
         };
         self.broker.requeues_in_order
@@ -73,9 +77,11 @@ mod tests {
         let minute = Duration::from_secs(60);
         // The queue, the count, whether a message goes back, and whether that takes a close.
         let rows = [
-            (v4_3(single(20)), 9, true, true),
+            (v4_3(single(20)), 0, true, true),
+            (v4_3(single(20)), 9, false, true),
+            (v4_3(unstated().dead_letter_exchange("d")), 10, false, false),
             (v4_3(single(20)), 10, false, false),
-            (v4_0(single(5)), 1, true, true),
+            (v4_0(single(5).dead_letter_exchange("d")), 1, false, true),
             (v4_0(single(5)), 2, false, false),
             (v4_3(single(0)), 0, false, false),
             (v4_3(unstated()), 0, false, false),
@@ -85,8 +91,8 @@ mod tests {
             (v4_3(quorum()), 19, true, false),
             (v4_3(limited(0)), 0, false, false),
             (v4_0(quorum()), 0, false, false),
-            (v4_0(limited(20)), 4, true, false),
-            (v4_0(limited(20)), 5, false, false),
+            (v4_0(limited(20)), 0, true, false),
+            (v4_0(limited(20)), 1, false, false),
             (
                 v4_0(quorum().argument("x-delivery-limit", -1)),
                 0,
@@ -114,6 +120,9 @@ mod tests {
                 "row {index}"
             );
         }
+        let mut v3 = v4_0(limited(20));
+        v3.broker.limits_deliveries = false;
+        assert!(!v3.returns_in_key_order(0));
         assert!(v4_3(classic()).closes_for_key_order(0, true));
         assert!(!v4_3(limited(20)).closes_for_key_order(0, true));
     }

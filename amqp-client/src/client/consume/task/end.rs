@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use amqp_codec::{ReplyCode, ShortStr};
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::{cancel, give_back};
 use crate::client::consume::client_context::ClientContext;
@@ -39,7 +39,7 @@ pub(in crate::client::consume) async fn end(
 ) {
     let shared = &source.shared;
     if shared.acks == WhoAcks::InKeyOrder && source.limit(facts).returns_in_key_order(0) {
-        wait_for_running_calls(source).await;
+        wait_for_running_calls(source, facts).await;
     }
     let was_dropped = shared.read(SubscriptionState::cause) == Some(Cause::Dropped);
     let known = shared.facts(facts);
@@ -51,7 +51,7 @@ pub(in crate::client::consume) async fn end(
         }
         // A worker for batches has read everything, and its last acks would only fetch more. If
         // those have failed before, their limit matters more than a standby that may not exist.
-        let may_vanish = known.auto_delete != Fact::No;
+        let may_vanish = known.auto_delete != Fact::No || known.is_temporary == Fact::Yes;
         let keeps_others_out = shared.consume.method.exclusive
             || match known.single_active {
                 Fact::Yes => true,
@@ -87,13 +87,24 @@ pub(in crate::client::consume) async fn end(
 
 /// Step 2 without a deadline, because no message may overtake a running call of its key. The worker
 /// waits for these calls too, so a program that gives up on the worker ends this wait.
-async fn wait_for_running_calls(source: &Source) {
+async fn wait_for_running_calls(source: &Source, facts: QueueFacts) {
     let is_dropped = |state: &SubscriptionState| state.cause() == Some(Cause::Dropped);
+    let keeps_others_out =
+        source.consume.method.exclusive || source.shared.facts(facts).single_active == Fact::Yes;
+    let until_closed = async {
+        // New messages are better off with the other consumers.
+        if !keeps_others_out {
+            sleep(TIME_TO_SETTLE).await;
+            cancel::when_full(source, None).await;
+            cancel::now(source, Cancel::KeepingUnread);
+        }
+        source.channel.closed().await
+    };
     tokio::select! {
         biased;
         () = source.drained() => {}
-        _ = source.consumer.ended() => {}
         () = source.shared.wait_for(is_dropped) => {}
+        _ = until_closed => {}
     }
 }
 
@@ -213,7 +224,12 @@ async fn release(client: &ClientContext, source: &Source, facts: QueueFacts) {
             .close_with(ReplyCode::REPLY_SUCCESS, "")
             .await;
     } else {
-        if source.needs_acks() && source.situation(facts).may_lose_crossing_delivery() {
+        // A quorum queue would put a delivery that crosses the cancel ahead of the held-back ones.
+        let is_order_at_risk =
+            source.held_back.tally().messages > 0 && source.limit(facts).is_possible();
+        if is_order_at_risk
+            || (source.needs_acks() && source.situation(facts).may_lose_crossing_delivery())
+        {
             cancel::when_full(source, None).await;
         }
         cancel::now(source, Cancel::ForGood);

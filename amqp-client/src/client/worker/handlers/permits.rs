@@ -32,11 +32,7 @@ impl InProgress {
 
     /// The deliveries that occupy a handler.
     pub(super) fn occupying(&self) -> usize {
-        self.count().saturating_sub(self.count_set_aside())
-    }
-
-    pub(in crate::client) fn count_set_aside(&self) -> usize {
-        self.set_aside.load(Ordering::Relaxed)
+        (self.count()).saturating_sub(self.set_aside.load(Ordering::Relaxed))
     }
 
     /// Frees the handler of a delivery that only waits, unless `most` have done so.

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::name;
 use super::room::{self, Answer};
-use super::window::{Next, Room, Round, Window};
+use super::window::{Next, Reach, Room, Round, Window};
 use crate::client::consume::client_context::ClientContext;
 use crate::client::publish::failure::{FailureReason, PublishFailure};
 use crate::client::worker::handlers::stop::StopSignal;
@@ -27,6 +27,9 @@ use crate::mutex::Mutex;
 /// A destination is forgotten after this time without a refusal. A slow subscriber is full again
 /// sooner, and so keeps its window and its one line in the log.
 const QUIET: Duration = Duration::from_secs(10);
+
+/// A question that has failed may have cost a channel, so the next one waits for this long.
+const PAUSE_AFTER_FAILED_QUESTION: Duration = Duration::from_secs(60);
 
 /// Beyond so many destinations, those without a waiting result are forgotten at once.
 const MAX_IDLE: usize = 1024;
@@ -71,10 +74,11 @@ struct State {
     places: Slab<Instant>,
     refusal: FailureReason,
     refused_at: Instant,
+    /// Whether no confirm has followed.
+    is_refusing: bool,
     /// The queue that the last question has found full.
     full_queue: Option<ShortStr<'static>>,
-    /// A question that has failed may have cost a channel, so none follows.
-    may_ask: bool,
+    may_ask_from: Instant,
 }
 
 /// Counts one attempt of a result, from its wait until its answer.
@@ -101,6 +105,10 @@ impl Destinations {
         self.has_any.load(Ordering::Relaxed)
     }
 
+    pub(super) fn count(&self) -> usize {
+        self.table.lock().all.len()
+    }
+
     /// Returns `None` if the destination of the result does not refuse. Its delivery has waited
     /// `since` then.
     pub(super) fn place(&self, result: &Publication, since: Instant) -> Option<Place> {
@@ -125,7 +133,7 @@ impl Destinations {
         let now = Instant::now();
         let mut state = destination.state.lock();
         state.refusal = failure.reason.clone();
-        state.refused_at = now;
+        state.note_refusal(now);
         state.full_queue = None;
         if matches!(failure.reason, FailureReason::Rejected) {
             let round = place.and_then(|place| place.round);
@@ -135,19 +143,27 @@ impl Destinations {
 
     fn add(&self, failure: &PublishFailure) -> Arc<Destination> {
         let (result, now) = (&*failure.publication, Instant::now());
-        let queues = self.client.topology.sure_queues(result);
+        let route = (self.client.topology).route_of_key(&result.exchange, &result.routing_key);
+        let reach = if route.depends_on_headers {
+            Reach::ByHeaders
+        } else if result.exchange.is_empty() && self.client.topology.has_one_queue(result) {
+            Reach::OneQueue
+        } else {
+            Reach::Subscribers
+        };
         let state = State {
-            window: Window::new(now),
+            window: Window::new(reach, now),
             places: Slab::new(),
             refusal: failure.reason.clone(),
             refused_at: now,
+            is_refusing: true,
             full_queue: None,
-            may_ask: true,
+            may_ask_from: now,
         };
         let new = Arc::new(Destination {
             name: name(result),
             queue: self.queue.clone(),
-            reaches_own_queue: queues.iter().any(|(queue, _)| *queue == *self.queue),
+            reaches_own_queue: route.queues.iter().any(|(queue, _)| *queue == *self.queue),
             line: tokio::sync::Mutex::default(),
             state: Mutex::new(state),
             has_answer: Notify::new(),
@@ -202,7 +218,7 @@ impl Destinations {
     }
 
     async fn ask_for_room(&self, destination: &Destination, result: &Publication) {
-        let may_ask = destination.state.lock().may_ask;
+        let may_ask = destination.state.lock().may_ask_from <= Instant::now();
         let mut answer = None;
         if may_ask {
             let _asking = self.asking.lock().await;
@@ -211,11 +227,13 @@ impl Destinations {
 
         let now = Instant::now();
         let mut state = destination.state.lock();
-        state.may_ask = answer.is_some();
+        if may_ask && answer.is_none() {
+            state.may_ask_from = now + PAUSE_AFTER_FAILED_QUESTION;
+        }
         let room = match answer {
             Some(Answer::Full(queue)) => {
                 state.full_queue = Some(queue);
-                state.refused_at = now;
+                state.note_refusal(now);
                 Room::For(0)
             }
             Some(Answer::Room(room)) => room,
@@ -252,7 +270,7 @@ impl Destinations {
         self.has_any.store(left > 0, Ordering::Relaxed);
         drop(table);
 
-        over.iter().for_each(|(_, other)| other.log_end());
+        over.iter().for_each(|(_, other)| other.end());
         left
     }
 }
@@ -266,9 +284,7 @@ impl Drop for Destinations {
 impl Destination {
     fn has_recovered(&self) -> bool {
         let state = self.state.lock();
-        state.refused_at.elapsed() >= QUIET
-            && !state.has_long_wait()
-            && self.line.try_lock().is_ok()
+        state.refused_at.elapsed() >= QUIET && !state.has_long_wait()
     }
 
     /// A return is a problem at once, because the worker will soon park its message.
@@ -276,7 +292,8 @@ impl Destination {
         let Destination { name, queue, .. } = self;
         let state = self.state.lock();
         let is_nacked = matches!(state.refusal, FailureReason::Rejected);
-        if state.places.is_empty() || (is_nacked && !state.has_long_wait()) {
+        let is_urgent = !is_nacked && state.is_refusing && !state.places.is_empty();
+        if !is_urgent && !state.has_long_wait() {
             return None;
         }
 
@@ -296,12 +313,20 @@ impl Destination {
         })
     }
 
-    fn log_end(&self) {
+    /// The results that are still in the line need no turn any more.
+    fn end(&self) {
+        self.state.lock().window.open();
+        self.has_answer.notify_waiters();
         tracing::info!(queue = ?self.queue, "the worker no longer waits with {}", self.name);
     }
 }
 
 impl State {
+    fn note_refusal(&mut self, now: Instant) {
+        self.refused_at = now;
+        self.is_refusing = true;
+    }
+
     fn has_long_wait(&self) -> bool {
         let mut places = self.places.iter();
         places.any(|(_, since)| since.elapsed() >= LONG_WAIT)
@@ -309,9 +334,15 @@ impl State {
 }
 
 impl Place {
+    pub(super) fn is_refused(&self) -> bool {
+        self.destination.state.lock().is_refusing
+    }
+
     pub(super) fn confirmed(self) {
+        let mut state = self.destination.state.lock();
+        state.is_refusing = false;
         if let Some(round) = self.round {
-            self.destination.state.lock().window.confirmed(round);
+            state.window.confirmed(round);
         }
     }
 }

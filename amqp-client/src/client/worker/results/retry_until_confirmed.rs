@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::destinations::Place;
 use super::waiting_delivery::WaitingDelivery;
-use super::{Sender, needs_results};
+use super::{Sender, comes_again, needs_results};
 use crate::boxed::Boxed;
 use crate::client::backoff::Backoff;
 use crate::client::consume::control::Control;
@@ -62,12 +62,17 @@ pub(super) async fn send(
     let mut pending = FuturesUnordered::<Boxed<'_, Attempt>>::new();
     match results {
         Results::Unsent(results) => {
+            let mut is_refused = false;
             for result in results {
                 let place = attempts.place(&result);
-                if place.is_some() {
+                if let Some(place) = &place {
                     waiting.note_turn(&result);
+                    is_refused |= place.is_refused();
                 }
                 pending.push(Box::pin(attempts.first(result, place)));
+            }
+            if is_refused {
+                Box::pin(waiting.protect_delivery()).await;
             }
         }
         Results::Sent(publish) => pending.push(Box::pin(async {
@@ -116,7 +121,7 @@ impl Attempts<'_> {
     async fn first(&self, result: Publication, mut place: Option<Place>) -> Attempt {
         if let Some(place) = &mut place
             && !Box::pin(self.wait_for_turn(&result, place)).await
-            && self.comes_again()
+            && comes_again(self.delivery)
         {
             return Attempt::Skipped;
         }
@@ -163,10 +168,6 @@ impl Attempts<'_> {
 
     async fn fault(&self) {
         self.has_fault.wait_for(|has_fault| *has_fault).await;
-    }
-
-    fn comes_again(&self) -> bool {
-        self.delivery.verdict().is_none() && Control::of(self.delivery).offset_in_stream().is_none()
     }
 
     async fn publish(
@@ -218,6 +219,9 @@ impl Attempts<'_> {
                 };
                 waiters.destinations.refused(failure, None);
                 Some(backoff.next().min(until - now))
+            }
+            FailureReason::Rejected if !failure.publication.exchange.is_empty() => {
+                Some(waiters.stretch(backoff.next()))
             }
             FailureReason::Rejected | FailureReason::Unknown(_) | FailureReason::NotSent(_) => {
                 Some(backoff.next())

@@ -1,14 +1,11 @@
 //! Asks the broker how many results fit into the limited queues on their route. Unlike another
 //! attempt, that leaves no copy in the other queues.
 
-use std::sync::Arc;
-
 use amqp_codec::ShortStr;
 
 use super::window::Room;
 use crate::client::consume::client_context::ClientContext;
 use crate::client::session::connections::Route;
-use crate::client::session::pool::Pool;
 use crate::client::topology::facts::{Fact, QueueFacts};
 use crate::declare::QueueType;
 use crate::error::Error;
@@ -23,19 +20,21 @@ pub(super) enum Answer {
 /// Fails if a queue is missing or down, or if the user may not ask.
 pub(super) async fn ask(client: &ClientContext, result: &Publication) -> Result<Answer, Error> {
     // With only one queue, an attempt is as harmless, and more exact.
-    if result.exchange.is_empty() && client.topology.has_one_queue(result) {
+    if result.exchange.is_empty() {
         return Ok(Answer::Room(Room::Unknown));
     }
 
+    let route = (client.topology).route_of_key(&result.exchange, &result.routing_key);
     let mut least: Option<u64> = None;
-    for (queue, facts) in client.topology.sure_queues(result) {
+    for (queue, facts) in route.queues {
         let Some(limit) = limit_to_ask_for(facts) else {
             continue;
         };
-        let name = &client.topology.name(&queue)?;
-        let inspect = |pool: Arc<Pool>| async move { pool.inspect(name).await };
-        let found = (client.connections).on_connection(Route::SecondConnection, inspect);
-        match room(facts, limit, found.await?.message_count.into()) {
+        let connections = &client.connections;
+        let pool = connections.pool(Route::SecondConnection).await;
+        let pool = pool.ok_or_else(|| connections.why_closed())?;
+        let found = pool.inspect(&client.topology.name(&queue)?).await?;
+        match room(facts, limit, found.message_count.into()) {
             0 => return Ok(Answer::Full(queue)),
             room => least = Some(least.map_or(room, |least| least.min(room))),
         }

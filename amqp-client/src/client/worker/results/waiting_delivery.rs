@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::destinations::Destinations;
 use super::return_budget::ReturnBudget;
-use super::{name, needs_results};
+use super::{comes_again, name, needs_results};
 use crate::client::consume::control::Control;
 use crate::client::consume::delivery::{Delivery, Verdict};
 use crate::client::metrics::recorder::Recorder;
@@ -32,6 +32,11 @@ use crate::mutex::Mutex;
 /// How often a wait looks at its delivery and at the stop. One timer serves all messages, because a
 /// timer for each would cost a tenth more.
 const TICK: Duration = Duration::from_secs(1);
+
+/// Beyond so many exchanges and keys with waiting results, their repeats share one rate.
+const KEYS_AT_FULL_PACE: usize = 10;
+/// Keeps the longest pause at five minutes.
+const MAX_STRETCH: usize = 30;
 
 /// How many deliveries of a worker can wait.
 pub(in crate::client::worker) struct Capacity {
@@ -78,9 +83,17 @@ impl Waiters {
         }
     }
 
-    fn are_all_handlers_held_up(&self) -> bool {
+    fn are_many_held_up(&self) -> bool {
         let held_up = self.held_up.load(Ordering::Relaxed);
-        held_up >= self.capacity.handlers + self.in_progress.count_set_aside()
+        held_up >= self.capacity.handlers
+    }
+
+    /// Stretches the pause before a repeat. Turns do not help if each message has a key of its own,
+    /// so this keeps the copies of any number of keys at those of a few.
+    pub(super) fn stretch(&self, pause: Duration) -> Duration {
+        let keys = (self.held_up.load(Ordering::Relaxed)).min(self.destinations.count());
+        let factor = (keys / KEYS_AT_FULL_PACE).clamp(1, MAX_STRETCH);
+        pause * factor as u32
     }
 
     pub(super) fn next_tick(&self) -> Notified<'_> {
@@ -182,9 +195,13 @@ impl<'w> WaitingDelivery<'w> {
         cause.unwrap_or("the broker has not confirmed a result")
     }
 
-    /// A refusal concerns one destination, so the messages for others can go on.
+    /// A refusal concerns one destination, so the messages for others can go on. But a stop loses
+    /// the results of a message that will not come again, or parks it, so those stay few.
     fn free_handler(&mut self) {
-        if self.obstacle == Obstacle::Refusal && self.set_aside.is_none() {
+        if self.obstacle == Obstacle::Refusal
+            && self.set_aside.is_none()
+            && comes_again(self.delivery)
+        {
             let Waiters {
                 in_progress,
                 capacity,
@@ -194,16 +211,16 @@ impl<'w> WaitingDelivery<'w> {
         }
     }
 
-    async fn protect_delivery(&mut self) {
+    pub(super) async fn protect_delivery(&mut self) {
         self.free_handler();
         if !std::mem::replace(&mut self.is_held_up, true) {
             self.waiters.held_up.fetch_add(1, Ordering::Relaxed);
             Control::of(self.delivery).note_survived();
             Control::of(self.delivery).save_before_waiting().await;
         }
-        // After an interruption in an outage, the worker takes one message at a time. That costs
-        // nothing only if no other message could go on.
-        if self.obstacle == Obstacle::Alarm || self.waiters.are_all_handlers_held_up() {
+        // After an interruption in an outage, the worker takes one message at a time. That stalls the
+        // others, so it is only for an alarm, or if the interruptions would count against many.
+        if self.obstacle == Obstacle::Alarm || self.waiters.are_many_held_up() {
             Control::of(self.delivery).note_outage();
         }
     }

@@ -19,7 +19,17 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
 /// After this time a result is sent although a length shows no room. Somebody may have unbound that
 /// queue, or raised its limit.
-const TRUST_IN_LENGTH: Duration = Duration::from_secs(300);
+const TRUST_IN_LENGTH: Duration = Duration::from_secs(60);
+
+/// What a nack of a result with this exchange and key means for the next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reach {
+    /// It would be nacked too, but leave no copy. So each confirm makes room for one more.
+    OneQueue,
+    Subscribers,
+    /// Its headers may lead to other queues, so it takes no turn.
+    ByHeaders,
+}
 
 /// How many results the queues with a known limit can take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,6 +52,7 @@ pub(super) enum Next {
 }
 
 pub(super) struct Window {
+    reach: Reach,
     /// Before the first nack there is no limit.
     round: Round,
     /// The confirms of this round.
@@ -57,8 +68,9 @@ pub(super) struct Window {
 }
 
 impl Window {
-    pub(super) fn new(now: Instant) -> Self {
+    pub(super) fn new(reach: Reach, now: Instant) -> Self {
         Window {
+            reach,
             round: Round::default(),
             confirms: 0,
             under_way: 0,
@@ -71,8 +83,15 @@ impl Window {
     }
 
     pub(super) fn next(&mut self, now: Instant) -> Next {
-        let is_limited = self.round != Round::default();
-        if is_limited && self.under_way > self.confirms / CONFIRMS_PER_PLACE {
+        let gained = match self.reach {
+            _ if self.round == Round::default() => {
+                self.under_way += 1;
+                return Next::Send(self.round);
+            }
+            Reach::OneQueue => self.confirms,
+            Reach::Subscribers | Reach::ByHeaders => self.confirms / CONFIRMS_PER_PLACE,
+        };
+        if self.under_way > gained {
             return Next::AwaitAnswer;
         }
         if now < self.resume_at {
@@ -108,12 +127,19 @@ impl Window {
     }
 
     pub(super) fn nacked(&mut self, round: Round, now: Instant) {
-        if round == self.round || self.round == Round::default() {
+        let is_news = round == self.round || self.round == Round::default();
+        if is_news && self.reach != Reach::ByHeaders {
             self.round.0 += 1;
             self.confirms = 0;
             self.pause(now);
             self.room = Room::For(0);
+            self.last_sent = now;
         }
+    }
+
+    /// Lifts the limit.
+    pub(super) fn open(&mut self) {
+        self.round = Round::default();
     }
 
     /// Follows each [`Next::Send`], whatever has become of the result.
@@ -136,7 +162,7 @@ mod tests {
     /// Returns a window that has had a burst of nacks and their pause, and the time.
     fn after_nacks(room: Room) -> (Window, Instant) {
         let now = Instant::now();
-        let mut window = Window::new(now);
+        let mut window = Window::new(Reach::Subscribers, now);
         (0..1000).for_each(|_| window.nacked(Round::default(), now));
         let now = now + FIRST_PAUSE;
         assert_eq!(window.next(now), Next::AskForRoom);
@@ -173,12 +199,12 @@ mod tests {
     }
 
     #[test]
-    fn a_length_holds_results_back_for_five_minutes() {
+    fn a_length_holds_results_back_for_a_minute() {
         let (mut window, now) = after_nacks(Room::For(0));
         let after = |seconds| now + Duration::from_secs(seconds);
-        assert_eq!(window.next(after(299)), Next::AskForRoom);
+        assert_eq!(window.next(after(59)), Next::AskForRoom);
         assert_eq!(
-            [300, 300].map(|at| round_trip(&mut window, after(at))),
+            [60, 60].map(|at| round_trip(&mut window, after(at))),
             [1, 1]
         );
     }
