@@ -183,6 +183,11 @@ impl<'a> Excuses<'a> {
             self.ledger
                 .touching_service(wait.service, wait.queue, 0..=*wait.span.end());
         let is_replaced = |queue: usize| self.was_under(wait, Circumstance::StreamReplaced(queue));
+        let may_keep_order = |queue: usize| {
+            self.was_under(wait, Circumstance::OrderedStop(queue))
+                && !self.has_single_active(wait)
+                && !self.plan.queues[queue].is_declared_classic()
+        };
         let round_trip: u64 = 2 * self.plan.roads.latency;
         let too_large: u64 = self.too_large_during(wait);
         let new_consumer: u64 = Work::Delivery.usual_time(self.plan).unwrap_or(0) + 100;
@@ -192,6 +197,10 @@ impl<'a> Excuses<'a> {
             // The client waits whether the prefetch fills up, because a close then keeps the order.
             "NOT FORCED: pause of a single active consumer"
                 if (is_stop || is_start) && self.has_single_active(wait) => 500;
+            // The same wait, because a quorum queue puts a delivery that crosses the cancel ahead
+            // of the messages that the worker gives back.
+            "pause of a worker with ordered_by"
+                if is_stop && wait.queue.is_some_and(may_keep_order) => 500;
             // The next reader would get the messages of a dropped one out of order.
             "NOT FORCED: pause behind the deliveries of a dropped reader"
                 if is_start && self.follows_dropped_reader(wait) => 2000;

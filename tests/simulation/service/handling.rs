@@ -10,6 +10,7 @@ use amqp_client::{Consume, Error, Message, Publication};
 use tokio::time::sleep;
 
 use super::incident::{Cause, Target};
+use super::ledger::Circumstance;
 use super::plan::{Kind, REQUESTS, Stay};
 use super::progress::Work;
 use super::reading::{begins_again, end_of, enrol, has_started};
@@ -112,6 +113,9 @@ pub(super) async fn worker(mut user: User, queue: usize, stay: Stay) {
         let run = run_worker(worker, desk.clone(), stop);
         let has_run: bool = run_to_its_end(&mut user, "a worker", run).await;
         if has_run && !user.service.closing.is_set() {
+            if desk.is_ordered {
+                stage.holds(desk.service, Circumstance::OrderedStop(queue), 0);
+            }
             let since: u64 = desk.busy_until.load(Relaxed);
             user.has_waited("the stop of a worker", Work::Stop, since);
         }

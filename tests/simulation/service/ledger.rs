@@ -42,6 +42,8 @@ pub(super) enum Circumstance {
     PrefetchChanged(usize),
     /// The client finds out that this stream is a new one.
     StreamReplaced(usize),
+    /// A worker with `ordered_by` stops reading this queue.
+    OrderedStop(usize),
     /// The program reads a backlog slowly, with acks and without a prefetch limit.
     UnlimitedReader,
 }

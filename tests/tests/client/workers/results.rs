@@ -106,9 +106,15 @@ async fn a_stop_gives_the_messages_of_a_key_back_in_order(stage: Stage) {
     let worker = worker.ordered_by(|job| number(job.body()) % 5);
     worker.run_with_results(handle, stop).await.unwrap();
 
-    assert_eq!(sorted(calls.all()), [0, 1, 2, 3, 4]);
-    jobs.until_ready(295).await;
-    assert_eq!(jobs.rest().await, Vec::from_iter(5..300));
+    let handled = calls.all().len() as u32;
+    assert_eq!(sorted(calls.all()), Vec::from_iter(0..handled));
+    jobs.until_ready(300 - handled).await;
+    let rest = jobs.rest().await;
+    match stage.version {
+        // It shuffles what goes back together, so the worker handles all that it has taken.
+        amqp_tests::Version::V3_10 => assert_eq!(sorted(rest), Vec::from_iter(handled..300)),
+        _ => assert_eq!(rest, Vec::from_iter(5..300)),
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
