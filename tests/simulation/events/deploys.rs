@@ -145,11 +145,13 @@ async fn deploy(stage: &Stage, plan: &Plan, random: &mut Random) {
 }
 
 async fn work(stage: &Stage, plan: &Plan, stop: impl Future<Output = ()>) {
-    let (journal, client) = (&stage.journal, stage.client(plan.topology()).await);
+    let journal = &stage.journal;
+    let client = stage.client(plan.topology()).await;
     let first_call = Arc::new(AtomicU64::new(u64::MAX));
-    let (call, keys) = (plan.call, plan.keys);
+    let Plan { call, keys, .. } = *plan;
     let pack = {
-        let (stage, first_call) = (stage.clone(), first_call.clone());
+        let stage = stage.clone();
+        let first_call = first_call.clone();
         move |order: Arc<Delivery>| {
             first_call.fetch_min(stage.journal.now(), Relaxed);
             let id = number(order.body());
@@ -157,9 +159,13 @@ async fn work(stage: &Stage, plan: &Plan, stop: impl Future<Output = ()>) {
                 .header("x-delivery-count")
                 .and_then(|count| count.as_u64());
             let count = count.unwrap_or(0);
-            (stage.journal).note(format_args!("order {id} has failed {count} times"));
+            stage
+                .journal
+                .note(format_args!("order {id} has failed {count} times"));
             if stage.version == Version::V4_3 && count > DELIVERY_LIMIT / 2 {
-                (stage.journal).fault(format_args!("order {id} has passed half of its limit"));
+                stage
+                    .journal
+                    .fault(format_args!("order {id} has passed half of its limit"));
             }
             async move {
                 sleep(call).await;

@@ -44,7 +44,8 @@ impl Stage {
     pub(super) async fn client(&self, topology: Topology) -> Client {
         let stage = self.clone();
         let options = ClientOptions::from(ConnectOptions::new()).open_with(move |options| {
-            let (journal, number) = (&stage.journal, stage.journal.number());
+            let journal = &stage.journal;
+            let number = journal.number();
             let random = &mut Random::of(journal.seed, "link", number);
             let (near, far) =
                 network::connect(journal, stage.roads, number as usize, random, || ());

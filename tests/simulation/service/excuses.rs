@@ -199,7 +199,7 @@ impl<'a> Excuses<'a> {
                 if (is_stop || is_start) && self.has_single_active(wait) => 500;
             // The same wait, because a quorum queue puts a delivery that crosses the cancel ahead
             // of the messages that the worker gives back.
-            "pause of a worker with ordered_by"
+            "NOT FORCED: pause of a worker with ordered_by"
                 if is_stop && wait.queue.is_some_and(may_keep_order) => 500;
             // The next reader would get the messages of a dropped one out of order.
             "NOT FORCED: pause behind the deliveries of a dropped reader"

@@ -152,6 +152,12 @@ impl QueueFacts {
         self.max_length.or(self.max_length_bytes).is_some()
     }
 
+    /// Whether this may be a quorum queue above 80 % of a limit. One that was full goes on refusing
+    /// until it has drained to that.
+    pub(in crate::client) fn may_still_refuse(&self, present: u64, limit: u64) -> bool {
+        self.queue_type != Some(QueueType::Classic) && present > limit - limit.div_ceil(5)
+    }
+
     /// Whether the queue has a known limit, and is not known to refuse what does not fit.
     pub(in crate::client) fn may_drop_head(&self) -> bool {
         self.is_limited() && self.rejects_publish != Fact::Yes

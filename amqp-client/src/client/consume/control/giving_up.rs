@@ -20,13 +20,13 @@ impl Control<'_> {
     /// the next worker gets it in its order.
     pub(in crate::client) fn returns_in_key_order(self) -> bool {
         self.received().is_some_and(|(received, source)| {
+            let count = self.delivery.delivery_count();
             // A requeue goes behind the messages that a lowered prefetch has left in the queue.
-            let is_lowered = source.is_guarded || source.is_for_outage;
-            !is_lowered
+            !source.is_lowered()
                 && !self.is_from_stream()
                 && self.offset_in_stream().is_none()
                 && source.held_back.is_open()
-                && (received.limit()).returns_in_key_order(self.delivery.delivery_count())
+                && received.limit().returns_in_key_order(count)
         })
     }
 

@@ -111,10 +111,15 @@ impl Source {
             consume: &self.consume,
             limit: self.limit(stated),
             is_stream: self.shared.is_stream(),
-            is_lowered: self.is_guarded || self.is_for_outage,
+            is_lowered: self.is_lowered(),
             highest_read: self.shared.read(SubscriptionState::highest_count),
             highest_waiting: unread.highest_count.unwrap_or(0),
         }
+    }
+
+    /// Whether the consumer has started with a lower prefetch limit than the application's.
+    pub(in crate::client::consume) fn is_lowered(&self) -> bool {
+        self.is_guarded || self.is_for_outage
     }
 
     /// Leaves a message to the end of the consumer, which saves a copy.

@@ -187,7 +187,7 @@ impl DeliveryLimit {
     }
 }
 
-pub(super) fn half(limit: u64) -> u64 {
+fn half(limit: u64) -> u64 {
     (limit / 2).max(1)
 }
 

@@ -5,7 +5,7 @@
 //! the cancel and the requeues. Only the close of the channel does both in one step, but a quorum
 //! queue counts that as a failure.
 
-use super::delivery_limit::{DeliveryLimit, half};
+use super::delivery_limit::DeliveryLimit;
 use crate::client::topology::facts::Fact;
 
 impl DeliveryLimit {
@@ -58,8 +58,7 @@ impl DeliveryLimit {
     fn affords_failure_for_order(&self, count: u64) -> bool {
         let is_safe =
             self.facts.delivery_limit.is_some() || self.facts.dead_letter_exchange == Fact::Yes;
-        !self.is_possible()
-            || (is_safe && self.survives_failure(count) && count < half(self.or_default()))
+        !self.is_possible() || (is_safe && self.survives_failure(count) && !self.is_near(count))
     }
 }
 

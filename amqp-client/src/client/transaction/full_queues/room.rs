@@ -5,7 +5,6 @@ use amqp_codec::ShortStr;
 use super::lengths::Counts;
 use super::sizes::{Load, Sizes, Waiting};
 use crate::client::topology::facts::{Fact, QueueFacts};
-use crate::declare::QueueType;
 use crate::error::{Error, OneLine};
 
 /// What a broker may count for a message beyond our size of it: its route, and a trace context.
@@ -84,8 +83,7 @@ impl Room {
     }
 
     fn is_near(&self, present: u64, limit: Option<u64>) -> bool {
-        self.facts.queue_type != Some(QueueType::Classic)
-            && limit.is_some_and(|limit| present > limit - limit.div_ceil(5))
+        limit.is_some_and(|limit| self.facts.may_still_refuse(present, limit))
     }
 }
 

@@ -32,16 +32,17 @@ impl InProgress {
 
     /// The deliveries that occupy a handler.
     pub(super) fn occupying(&self) -> usize {
-        (self.count()).saturating_sub(self.set_aside.load(Ordering::Relaxed))
+        // The count comes first, because a delivery leaves the other number before it ends.
+        let count = self.count();
+        count.saturating_sub(self.set_aside.load(Ordering::Relaxed))
     }
 
     /// Frees the handler of a delivery that only waits, unless `most` have done so.
     pub(in crate::client) fn set_aside(&self, most: usize) -> Option<SetAside<'_>> {
         let add = |count| (count < most).then_some(count + 1);
-        (self
-            .set_aside
-            .try_update(Ordering::Relaxed, Ordering::Relaxed, add))
-        .ok()?;
+        self.set_aside
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, add)
+            .ok()?;
         self.has_fallen.notify_one();
         Some(SetAside(self))
     }

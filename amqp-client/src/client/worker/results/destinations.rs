@@ -142,11 +142,13 @@ impl Destinations {
     }
 
     fn add(&self, failure: &PublishFailure) -> Arc<Destination> {
-        let (result, now) = (&*failure.publication, Instant::now());
-        let route = (self.client.topology).route_of_key(&result.exchange, &result.routing_key);
+        let result = &*failure.publication;
+        let now = Instant::now();
+        let topology = &self.client.topology;
+        let route = topology.route_of_key(&result.exchange, &result.routing_key);
         let reach = if route.depends_on_headers {
             Reach::ByHeaders
-        } else if result.exchange.is_empty() && self.client.topology.has_one_queue(result) {
+        } else if result.exchange.is_empty() && topology.has_one_queue(result) {
             Reach::OneQueue
         } else {
             Reach::Subscribers
@@ -185,7 +187,8 @@ impl Destinations {
         }
         if is_crowded {
             // Somebody else holds each destination that is in use.
-            self.table.lock().busy = self.forget(|other| Arc::strong_count(other) == 1);
+            let busy = self.forget(|other| Arc::strong_count(other) == 1);
+            self.table.lock().busy = busy;
         }
         destination
     }

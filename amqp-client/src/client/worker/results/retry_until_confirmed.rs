@@ -152,7 +152,7 @@ impl Attempts<'_> {
             return Attempt::Skipped;
         }
 
-        self.sender.waiters.recorder.retry();
+        self.failures.client.consume.recorder.retry();
         self.publish(result, place, backoff).await
     }
 
@@ -179,7 +179,8 @@ impl Attempts<'_> {
         if *self.has_fault.borrow() || !needs_results(self.delivery) {
             return Attempt::Skipped;
         }
-        // A message of a stream, or one that its handler has acked, outlives its consumer.
+        // A message of a stream, or one that its handler has acked, outlives its consumer. Any
+        // other may have been revoked since the check above.
         let publisher = match Control::of(self.delivery).is_revoked() {
             true if needs_results(self.delivery) => &self.sender.publisher,
             true | false => &self.sender.until_revoked,
@@ -199,7 +200,8 @@ impl Attempts<'_> {
         };
         // The window has to fall before the next result gets this place.
         if matches!(failure.reason, FailureReason::Rejected) {
-            (self.sender.waiters.destinations).refused(&failure, place.as_ref());
+            let destinations = &self.sender.waiters.destinations;
+            destinations.refused(&failure, place.as_ref());
         }
         Attempt::Failed(failure, backoff)
     }
@@ -213,7 +215,8 @@ impl Attempts<'_> {
             FailureReason::Unroutable { .. } => {
                 let now = Instant::now();
                 let Some(until) = waiters.return_budget.lock().spend(now) else {
-                    let mut record = PublishRecord::new(&waiters.recorder, &failure.publication);
+                    let recorder = &self.failures.client.consume.recorder;
+                    let mut record = PublishRecord::new(recorder, &failure.publication);
                     record.failed(&failure.reason, &failure.publication);
                     return None;
                 };

@@ -46,7 +46,8 @@ mod tests {
     #[test]
     fn any_ten_minutes_have_thirty_seconds() {
         // A return at 0 s must not let the seconds before and after 600 s add up to a minute.
-        let (start, mut budget) = (Instant::now(), ReturnBudget::default());
+        let start = Instant::now();
+        let mut budget = ReturnBudget::default();
         let tenths = [0].into_iter().chain(5700..13_000);
         let waits = tenths.filter(|tenth| budget.spend(start + SECOND * *tenth / 10).is_some());
         let mut seconds = Vec::from_iter(waits.map(|tenth| tenth / 10));

@@ -7,7 +7,6 @@ use super::window::Room;
 use crate::client::consume::client_context::ClientContext;
 use crate::client::session::connections::Route;
 use crate::client::topology::facts::{Fact, QueueFacts};
-use crate::declare::QueueType;
 use crate::error::Error;
 use crate::message::Publication;
 
@@ -24,7 +23,8 @@ pub(super) async fn ask(client: &ClientContext, result: &Publication) -> Result<
         return Ok(Answer::Room(Room::Unknown));
     }
 
-    let route = (client.topology).route_of_key(&result.exchange, &result.routing_key);
+    let topology = &client.topology;
+    let route = topology.route_of_key(&result.exchange, &result.routing_key);
     let mut least: Option<u64> = None;
     for (queue, facts) in route.queues {
         let Some(limit) = limit_to_ask_for(facts) else {
@@ -33,7 +33,7 @@ pub(super) async fn ask(client: &ClientContext, result: &Publication) -> Result<
         let connections = &client.connections;
         let pool = connections.pool(Route::SecondConnection).await;
         let pool = pool.ok_or_else(|| connections.why_closed())?;
-        let found = pool.inspect(&client.topology.name(&queue)?).await?;
+        let found = pool.inspect(&topology.name(&queue)?).await?;
         match room(facts, limit, found.message_count.into()) {
             0 => return Ok(Answer::Full(queue)),
             room => least = Some(least.map_or(room, |least| least.min(room))),
@@ -49,10 +49,8 @@ fn limit_to_ask_for(facts: QueueFacts) -> Option<u64> {
     facts.max_length.filter(|_| is_worth_asking)
 }
 
-/// A quorum queue that was full goes on refusing until it has drained to 80 %.
 fn room(facts: QueueFacts, limit: u64, length: u64) -> u64 {
-    let may_be_quorum = facts.queue_type != Some(QueueType::Classic);
-    match may_be_quorum && length > limit - limit.div_ceil(5) {
+    match facts.may_still_refuse(length, limit) {
         true => 0,
         false => limit.saturating_sub(length),
     }

@@ -17,7 +17,6 @@ use super::return_budget::ReturnBudget;
 use super::{comes_again, name, needs_results};
 use crate::client::consume::control::Control;
 use crate::client::consume::delivery::{Delivery, Verdict};
-use crate::client::metrics::recorder::Recorder;
 use crate::client::publish::failure::{FailureReason, NotSentReason, PublishFailure};
 use crate::client::worker::handlers::dispatch::Handling;
 use crate::client::worker::handlers::error::excerpt;
@@ -50,7 +49,6 @@ pub(in crate::client::worker) struct Capacity {
 pub(super) struct Waiters {
     pub(super) destinations: Destinations,
     pub(super) return_budget: Mutex<ReturnBudget>,
-    pub(super) recorder: Arc<Recorder>,
     problems: Arc<Problems>,
     ticks: Notify,
     /// How many deliveries are held up.
@@ -64,7 +62,6 @@ impl Waiters {
         Waiters {
             destinations: Destinations::new(client.consume.clone(), &handling.queue),
             return_budget: Mutex::default(),
-            recorder: client.consume.recorder.clone(),
             problems: client.problems.clone(),
             ticks: Notify::new(),
             held_up: AtomicUsize::new(0),
@@ -91,7 +88,8 @@ impl Waiters {
     /// Stretches the pause before a repeat. Turns do not help if each message has a key of its own,
     /// so this keeps the copies of any number of keys at those of a few.
     pub(super) fn stretch(&self, pause: Duration) -> Duration {
-        let keys = (self.held_up.load(Ordering::Relaxed)).min(self.destinations.count());
+        let held_up = self.held_up.load(Ordering::Relaxed);
+        let keys = held_up.min(self.destinations.count());
         let factor = (keys / KEYS_AT_FULL_PACE).clamp(1, MAX_STRETCH);
         pause * factor as u32
     }
@@ -172,7 +170,8 @@ impl<'w> WaitingDelivery<'w> {
     /// Notes that a result has to wait for its turn, because the broker has refused others.
     pub(super) fn note_turn(&mut self, result: &Publication) {
         self.obstacle = Obstacle::Refusal;
-        (self.cause).get_or_insert_with(|| format!("{} has had no turn", name(result)));
+        self.cause
+            .get_or_insert_with(|| format!("{} has had no turn", name(result)));
         self.free_handler();
     }
 
