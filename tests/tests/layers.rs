@@ -352,6 +352,7 @@ fn parts_of_a_subscription() {
         "client_context",
         "shared_state",
         "got",
+        "handlers",
         "state",
         "stream",
     ];

@@ -15,8 +15,8 @@ use crate::declare::StreamOffset;
 use crate::declare::builder::{FirstError, argument_setters};
 use crate::declare::checked::check_finite;
 use crate::driver::{
-    Bounds, Call, ChannelCore, ConsumerEnd, DeliveryBatch, Overflow, Patience, View, Yielding,
-    process_span,
+    Bounds, Call, ChannelCore, ConsumerEnd, DeliveryBatch, Gate, Overflow, Patience, View,
+    Yielding, process_span,
 };
 use crate::error::{Error, UsageError};
 use crate::proto::{ConsumerId, STREAM_OFFSET};
@@ -191,6 +191,7 @@ impl Consume {
             prefetch: (!self.method.no_ack).then_some(self.prefetch),
             budget: self.budget,
             overflow: self.overflow,
+            gate: None,
         }
     }
 
@@ -242,9 +243,16 @@ pub struct Consumer {
 }
 
 impl Consumer {
-    pub(super) async fn start(core: &Arc<ChannelCore>, consume: Consume) -> Result<Self, Error> {
+    pub(super) async fn start(
+        core: &Arc<ChannelCore>,
+        consume: Consume,
+        gate: Option<Arc<dyn Gate>>,
+    ) -> Result<Self, Error> {
         let method = consume.method()?;
-        let bounds = consume.bounds();
+        let bounds = Bounds {
+            gate,
+            ..consume.bounds()
+        };
         let send = |view: &mut View<'_>, request| view.consume(request, method, bounds.prefetch);
         let taken = DeliveryBatch::default();
         let (id, call) = core.start_consumer(send, &bounds, &taken)?;

@@ -11,7 +11,7 @@ use crate::declare::checked;
 use crate::declare::{
     Binding, ExchangeDeclare, ExchangeDelete, QueueDeclare, QueueDelete, QueueInfo,
 };
-use crate::driver::View;
+use crate::driver::{Gate, View};
 use crate::error::{Closed, Error};
 use crate::names::short;
 use crate::proto::KnownType;
@@ -369,7 +369,16 @@ impl<M> Channel<M> {
     /// # }
     /// ```
     pub async fn consume(&self, consume: Consume) -> Result<Consumer, Error> {
-        Consumer::start(&self.core, consume).await
+        Consumer::start(&self.core, consume, None).await
+    }
+
+    /// Like [`consume`](Self::consume), but each delivery has to pass `gate`.
+    pub(crate) async fn consume_through(
+        &self,
+        consume: Consume,
+        gate: Option<Arc<dyn Gate>>,
+    ) -> Result<Consumer, Error> {
+        Consumer::start(&self.core, consume, gate).await
     }
 
     /// Gets one message from a queue (basic.get), or `None` if the queue is empty.
@@ -482,6 +491,14 @@ impl<M> Channel<M> {
     pub(crate) fn note_no_stream(&self) {
         let _ = self.core.with(|view| {
             view.note_no_stream();
+            Ok(())
+        });
+    }
+
+    /// Holds acks for a few milliseconds, or until there are so many. A cancel ends that.
+    pub(crate) fn hold_acks(&self, acks: usize) {
+        let _ = self.core.with(|view| {
+            view.hold_acks(acks);
             Ok(())
         });
     }

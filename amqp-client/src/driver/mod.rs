@@ -33,6 +33,8 @@ pub(crate) use connect::{connect, open_over};
 pub use event::Event;
 pub(crate) use handle::{ChannelCore, ConnectionCore, Unwritten, View, Watcher};
 pub use state::Overflow;
-pub(crate) use state::{Bounds, ConsumerEnd, DeliveryBatch, Revocation, Shared, Unread};
+pub(crate) use state::{
+    Admission, Bounds, ConsumerEnd, DeliveryBatch, Gate, Revocation, Shared, Unread,
+};
 pub(crate) use trace::{PublishSpan, process_span};
 pub(crate) use yielding::{Patience, Yielding};

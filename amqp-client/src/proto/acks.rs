@@ -1,14 +1,22 @@
 //! Joins the acks of a channel that wait for the same write. One frame with `multiple` costs a broker much less than a
-//! frame for each delivery.
+//! frame for each delivery. A channel with a large prefetch can also *hold* its acks for a later
+//! write, so that more of them are joined.
 //!
 //! The broker can hold a delivery as unsettled that the client does not track, such as a message
 //! from a stream that the client has discarded and cannot requeue. `multiple` would ack that
 //! delivery too, so such a channel sends each ack separately. See `proto/unsettled.rs`.
 
+use std::time::{Duration, Instant};
+
 use amqp_codec::basic;
+
+use super::after;
 
 /// So many acks become frames at once. The frames count towards the limit for a peer that does not read.
 const MAX_WAITING: usize = 1024;
+
+/// How long an ack is held. A timer that rounds up to milliseconds makes that five at most.
+const HOLD_TIME: Duration = Duration::from_millis(4);
 
 /// The acks that are not frames yet. They become frames before the channel's next other frame, so that the order stays.
 #[derive(Debug, Default)]
@@ -18,6 +26,10 @@ pub(super) struct Acks {
     joinable_below: u64,
     /// Whether the connection will ask for the frames at its next write.
     pub(super) is_listed: bool,
+    /// Fewer acks than this are held.
+    pub(super) held_below: usize,
+    /// When the held acks are due.
+    due: Option<Instant>,
 }
 
 impl Acks {
@@ -38,8 +50,26 @@ impl Acks {
         self.tags.len() >= MAX_WAITING
     }
 
+    #[inline]
+    pub(super) fn are_held(&self) -> bool {
+        self.tags.len() < self.held_below
+    }
+
+    #[inline]
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.due
+    }
+
+    #[inline]
+    pub(super) fn start_deadline(&mut self, now: Instant) {
+        if !self.is_empty() && self.are_held() {
+            self.due.get_or_insert_with(|| after(now, HOLD_TIME));
+        }
+    }
+
     /// Removes the acks, and returns methods that settle the same deliveries.
     pub(super) fn drain(&mut self) -> impl Iterator<Item = basic::Ack> {
+        self.due = None;
         let limit: u64 = self.joinable_below;
         let joinable = self.tags.iter().copied().filter(|tag| *tag < limit);
         let multiple: bool = joinable.clone().nth(1).is_some();

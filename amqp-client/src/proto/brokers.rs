@@ -46,6 +46,8 @@ pub(crate) struct Behaviour {
     pub(crate) keeps_dead_letters: bool,
     /// basic.qos changes the limit of a running consumer. RobustMQ may drop a message when that limit falls.
     pub(crate) changes_prefetch: bool,
+    /// A consumer with a lower `x-priority` gets messages only while all higher ones are full.
+    pub(crate) ranks_consumers: bool,
     /// basic.get-ok tells how many messages are left.
     pub(crate) counts_in_get: bool,
     /// A channel handles what follows channel.open or confirm.select, even if that is sent before
@@ -100,6 +102,7 @@ impl Behaviour {
         dead_letters: false,
         keeps_dead_letters: false,
         changes_prefetch: false,
+        ranks_consumers: false,
         counts_in_get: false,
         reads_ahead: false,
         replies_directly: false,
@@ -132,6 +135,7 @@ impl Behaviour {
                 dead_letters: true,
                 keeps_dead_letters: true,
                 changes_prefetch: false,
+                ranks_consumers: true,
                 counts_in_get: true,
                 reads_ahead: true,
                 replies_directly: true,
@@ -161,6 +165,7 @@ impl Behaviour {
                 dead_letters: true,
                 keeps_dead_letters: false,
                 changes_prefetch: true,
+                ranks_consumers: false,
                 counts_in_get: true,
                 reads_ahead: false,
                 replies_directly: true,

@@ -320,6 +320,10 @@ impl<P: PublishData> ChannelView<'_, P> {
         self.channel.note_no_stream();
     }
 
+    pub(crate) fn hold_acks(&mut self, acks: usize) {
+        self.channel.hold_acks(acks, self.shared);
+    }
+
     /// The number of deliveries that have arrived and are not settled.
     pub(crate) fn unsettled(&self) -> usize {
         self.channel.unsettled.len()

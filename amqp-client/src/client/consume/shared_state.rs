@@ -2,6 +2,7 @@
 //! its deliveries share. Passes each event to that state, and wakes whom the state names.
 
 mod held_back;
+mod lane;
 mod registry;
 mod source;
 
@@ -9,12 +10,15 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use amqp_codec::ShortStr;
+use futures_util::task::AtomicWaker;
 use tokio::sync::Notify;
 
 pub(super) use self::held_back::Counted;
+pub(super) use self::lane::Lane;
 pub(in crate::client) use self::registry::Registry;
 pub(super) use self::source::{Inlet, Source, Unsaved, counts_returns};
-use super::state::{Cause, Event, SubscriptionState, Trigger, Wake, WhoAcks};
+use super::handlers::Handlers;
+use super::state::{Arrivals, Cause, Event, SubscriptionState, Trigger, Wake, WhoAcks};
 use crate::api::{Consume, Consumer};
 use crate::client::topology::facts::{Fact, QueueFacts};
 use crate::error::{Closed, Error};
@@ -36,10 +40,14 @@ pub enum Interruption {
 pub(in crate::client) struct SharedState {
     pub(super) consume: Consume,
     pub(super) acks: WhoAcks,
+    /// Is set if a worker leaves its prefetch to the subscription.
+    pub(super) handlers: Option<Arc<Handlers>>,
     /// Is held while a worker requeues messages that the unread ones must not overtake.
     pub(super) requeuing: tokio::sync::Mutex<()>,
     locked: Mutex<Locked>,
     changed: Notify,
+    /// The task, while it waits for [traffic](Self::wait_for_traffic).
+    traffic_watcher: AtomicWaker,
 }
 
 struct Locked {
@@ -47,6 +55,9 @@ struct Locked {
     /// The consumer that was accepted last. It refers to this state, so the task must take it out in
     /// the end. Its drop takes the lock.
     source: Option<Arc<Source>>,
+    /// The further consumers of a worker. The task must take these out too.
+    reserve: Vec<Arc<Source>>,
+    arrivals: Arrivals,
     /// What the reader has yet to be told.
     interruption: Option<Interruption>,
     error: Option<Arc<Error>>,
@@ -56,17 +67,28 @@ struct Locked {
 pub(super) enum Next {
     /// The reader may take one delivery. That counts as held before it leaves the buffer, so the
     /// task finds it in one of the two places.
-    Take(Arc<Source>, Fact),
+    Take {
+        source: Arc<Source>,
+        is_stream: Fact,
+        /// The tag of a delivery that overtakes the others.
+        urgent: Option<u64>,
+    },
     Wait,
     Interrupted(Interruption),
     End,
 }
 
 impl SharedState {
-    pub(super) fn new(consume: Consume, acks: WhoAcks) -> Arc<Self> {
+    pub(super) fn new(
+        consume: Consume,
+        acks: WhoAcks,
+        handlers: Option<Arc<Handlers>>,
+    ) -> Arc<Self> {
         let locked = Locked {
             state: SubscriptionState::new(consume.prefetch, acks),
             source: None,
+            reserve: Vec::new(),
+            arrivals: Arrivals::default(),
             interruption: None,
             error: None,
             reader: None,
@@ -74,9 +96,11 @@ impl SharedState {
         Arc::new(SharedState {
             consume,
             acks,
+            handlers,
             requeuing: tokio::sync::Mutex::default(),
             locked: Mutex::new(locked),
             changed: Notify::new(),
+            traffic_watcher: AtomicWaker::new(),
         })
     }
 
@@ -138,16 +162,39 @@ impl SharedState {
         let Locked {
             state,
             source,
+            reserve,
+            arrivals,
             interruption,
             ..
         } = &mut *locked;
         if state.has_stopped() {
             return Next::End;
         }
-        match (interruption.take(), source) {
-            (Some(interruption), _) => Next::Interrupted(interruption),
-            (None, Some(source)) if state.hold() => Next::Take(source.clone(), state.is_stream()),
-            (None, _) => Next::Wait,
+        if let Some(interruption) = interruption.take() {
+            return Next::Interrupted(interruption);
+        }
+
+        let (mut source, mut urgent) = (source.as_ref(), None);
+        if !reserve.is_empty()
+            && let Some(turn) = arrivals.next()
+        {
+            let has_turn = |source: &&Arc<Source>| {
+                source
+                    .lane
+                    .as_ref()
+                    .is_some_and(|lane| lane.key == turn.lane)
+            };
+            // A consumer that is still starting has no source yet, and its start wakes the reader.
+            source = reserve.iter().chain(source).find(has_turn);
+            urgent = turn.urgent;
+        }
+        match source {
+            Some(source) if state.hold(source.key) => Next::Take {
+                source: source.clone(),
+                is_stream: state.is_stream(),
+                urgent,
+            },
+            Some(_) | None => Next::Wait,
         }
     }
 

@@ -12,6 +12,7 @@ use tokio::time::timeout;
 
 use super::client_context::ClientContext;
 use super::delivery::Delivery;
+use super::handlers::Handlers;
 use super::reader::{Item, Reader};
 use super::shared_state::SharedState;
 use super::state::{Cause, Event, PrefetchEvent, SubscriptionState, Trigger, WhoAcks};
@@ -111,7 +112,7 @@ impl Subscription {
         client: Arc<ClientContext>,
         consume: Consume,
     ) -> Result<Self, Error> {
-        Subscription::start_with(handle, client, consume, WhoAcks::Plain).await
+        Subscription::start_with(handle, client, consume, WhoAcks::Plain, None).await
     }
 
     pub(in crate::client) fn start_with(
@@ -119,6 +120,7 @@ impl Subscription {
         client: Arc<ClientContext>,
         consume: Consume,
         acks: WhoAcks,
+        handlers: Option<Arc<Handlers>>,
     ) -> SyncBoxed<'static, Result<Self, Error>> {
         Box::pin(async move {
             let consume = match consume.method.consumer_tag.is_empty() {
@@ -128,7 +130,8 @@ impl Subscription {
             };
             // Registers the subscription first. Otherwise, dropping another subscription to the same auto-delete queue
             // could remove the queue from the topology that the client restores.
-            let shared = client.subscriptions.add(consume, acks);
+            let shared = SharedState::new(consume, acks, handlers);
+            client.subscriptions.add(&shared);
             let subscription = Subscription {
                 _handle: handle.clone(),
                 reader: Reader { client, shared },

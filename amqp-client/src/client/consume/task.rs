@@ -11,6 +11,7 @@
 //! |---|---|
 //! | [`start`] | starts the first consumer and each later one, through [`open`] |
 //! | [`replace`] | replaces a running consumer, as its plan says |
+//! | [`reserve`] | adds consumers while the handlers of a worker are quick, and ends them |
 //! | [`resume`] | starts a consumer after an interruption, with backoff |
 //! | [`end`] | ends a consumer, in the one order that loses nothing |
 //! | [`questions`] | asks the broker what the topology does not say |
@@ -29,6 +30,7 @@ mod open;
 mod peek;
 mod questions;
 mod replace;
+mod reserve;
 mod resume;
 pub(in crate::client) mod save;
 pub(super) mod start;
@@ -37,10 +39,12 @@ mod stream_seeker;
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use self::replace::Step;
+use self::reserve::{Advice, Keeper};
 use self::stream_seeker::StreamSeeker;
 use super::client_context::ClientContext;
 use super::shared_state::{Interruption, SharedState, Source};
@@ -69,6 +73,7 @@ struct Task {
     successor: Option<Arc<Source>>,
     /// A consumer that has served a question, and whose message goes back behind the unread ones.
     probe: Option<Arc<Source>>,
+    advice: Advice,
     /// The earliest time for another change of the prefetch.
     next_change: Option<Instant>,
     change_backoff: Backoff,
@@ -107,10 +112,15 @@ impl Task {
             never = time_probations(&shared) => match never {},
         }
         shared.stop();
+        let reserve = shared.take_reserve();
         self.abort_change();
-        if let Some(source) = shared.source() {
-            end::end(&client, handle, &source, self.facts).await;
-        }
+        let end_unread = |source| end::end_unread(&client, source, self.facts);
+        let end_first = async {
+            if let Some(source) = shared.source() {
+                end::end(&client, handle, &source, self.facts).await;
+            }
+        };
+        tokio::join!(biased; join_all(reserve.iter().map(Arc::as_ref).map(end_unread)), end_first);
     }
 
     /// Starts a new consumer whenever the current consumer ends, unless the subscription has
@@ -139,6 +149,7 @@ impl Task {
             interruption = self.serve(source) => return interruption,
             () = pool.retirement.due(), if delay.is_some() => {}
         }
+        Box::pin(reserve::requeue(&self.client, &self.shared, self.facts)).await;
         for source in [&*source]
             .into_iter()
             .chain(&self.successor)
@@ -241,6 +252,13 @@ impl Task {
                 pool: &self.pool,
                 bookmark: &mut self.bookmark,
             };
+            let keeper = Keeper {
+                client: &self.client,
+                pool: &self.pool,
+                first: source,
+                facts: self.facts,
+                advice: &mut self.advice,
+            };
             let reason = tokio::select! {
                 biased;
                 reason = replace::demanded(&self.shared) => reason,
@@ -249,7 +267,10 @@ impl Task {
                 () = replace::due(&self.shared, self.next_change) => Reason::Prefetch,
                 () = replace::stalled(consumer, can_end_stall) => Reason::Stall,
                 never = seeker.watch() => match never {},
+                never = keeper.run() => match never {},
             };
+            // An isolation must leave nothing else in the process.
+            Box::pin(reserve::requeue(&self.client, &self.shared, self.facts)).await;
             if let Some(step) = Box::pin(self.replace(reason, source)).await {
                 return step;
             }
@@ -265,6 +286,7 @@ impl Drop for Task {
         }
         self.shared.stop();
         self.shared.take_source();
+        self.shared.take_reserve();
         self.shared.handle(Trigger::Closed);
     }
 }

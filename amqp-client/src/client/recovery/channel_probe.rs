@@ -1,6 +1,8 @@
-//! Raises the [budget of channels](ChannelBudget) when callers lack one. The broker's limit covers
-//! all connections, so a connection that carries nothing else can find out how many are free.
+//! Raises the [budget of channels](ChannelBudget) when callers lack one, and looks for room for
+//! spare channels. The broker's limit covers all connections, so a connection that carries nothing
+//! else can find out how many are free.
 
+use futures_util::future::try_join_all;
 use tokio::time::{sleep, timeout};
 
 use crate::api::{Channel, Connection};
@@ -8,6 +10,7 @@ use crate::client::backoff::Backoff;
 use crate::client::session::connections::Connections;
 use crate::client::session::pool::{COUNT_LAG, ChannelBudget, Lack, Probing};
 use crate::config::ConnectOptions;
+use crate::error::Error;
 
 /// `connect` leads to the node of the main connection.
 pub(super) async fn find_channels(connections: &Connections, connect: &ConnectOptions) -> ! {
@@ -32,6 +35,36 @@ pub(super) async fn find_channels(connections: &Connections, connect: &ConnectOp
             Lack::Slow => drop(timeout(backoff.next(), stuck).await),
         }
     }
+}
+
+/// Tries whether the broker has room for spare channels, whenever a caller wants to know.
+pub(super) async fn find_headroom(connections: &Connections, connect: &ConnectOptions) -> ! {
+    let budget = &connections.channel_budget;
+    loop {
+        let more = budget.headroom.wanted(|| budget.open_channels()).await;
+        let Ok(link) = connections.options.attempt(connect.clone()).await else {
+            budget.headroom.note_trial(None);
+            continue;
+        };
+        let _trial = budget.headroom.trial.lock().await;
+        let channels = open_many(&link.connection, more).await;
+        let found = channels
+            .as_ref()
+            .ok()
+            .map(|channels| budget.open_channels() + channels.len());
+        // The connection is closed even if `close` returns an error.
+        let _ = link.connection.close().await;
+        sleep(COUNT_LAG).await;
+        budget.headroom.note_trial(found);
+    }
+}
+
+/// RabbitMQ counts channels late, and lets a burst through. So the last one comes after a pause.
+async fn open_many(connection: &Connection, count: usize) -> Result<Vec<Channel>, Error> {
+    let mut channels = try_join_all((1..count).map(|_| connection.open_channel())).await?;
+    sleep(COUNT_LAG).await;
+    channels.push(connection.open_channel().await?);
+    Ok(channels)
 }
 
 /// Opens the channels that a larger budget would add. Returns whether the budget has grown.

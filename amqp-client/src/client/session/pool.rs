@@ -4,6 +4,7 @@
 
 mod budget;
 mod gets;
+mod headroom;
 mod idle;
 mod lease;
 mod openings;
@@ -229,6 +230,7 @@ impl Pool {
                 Purpose::Other => self.waiters().other_turn.lock().await,
             };
             loop {
+                self.budget.headroom.wait_for_trial().await;
                 let freed: Notified<'_> = self.waiters().freed.notified();
                 match find() {
                     Err(UsageError::TooManyChannels { .. }) => {}

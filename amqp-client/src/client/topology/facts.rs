@@ -18,6 +18,8 @@ pub(in crate::client) enum Fact {
 /// property except `single_active` and `auto_delete`.
 #[derive(Debug, Clone, Copy, Default)]
 pub(in crate::client) struct QueueFacts {
+    /// Whether the topology has the queue at all.
+    pub(in crate::client) is_stated: bool,
     /// Whether the topology has a declaration that is not passive. The broker checks no other.
     pub(in crate::client) is_declared: bool,
     /// A queue without `x-queue-type` has the default type of its virtual host, which is unknown.
@@ -34,6 +36,8 @@ pub(in crate::client) struct QueueFacts {
     /// Whether a message that goes back may wait there, as a delayed retry of RabbitMQ 4.3.
     pub(in crate::client) delays_returns: Fact,
     pub(in crate::client) single_active: Fact,
+    /// Whether it is declared with `x-max-priority`. A quorum queue needs no argument for that.
+    pub(in crate::client) has_priorities: Fact,
     pub(in crate::client) auto_delete: Fact,
     /// Whether it ends with its connection, or after a time without use.
     pub(in crate::client) is_temporary: Fact,
@@ -105,6 +109,7 @@ impl QueueFacts {
             arguments.get_str("x-dead-letter-strategy") == Some("at-least-once") || delays_returns;
         let single_active = arguments.get_bool("x-single-active-consumer") == Some(true);
         QueueFacts {
+            is_stated: true,
             is_declared: !method.passive,
             queue_type,
             max_length: number("x-max-length"),
@@ -117,6 +122,7 @@ impl QueueFacts {
             delays_returns: Fact::stated(delays_returns),
             is_temporary: Fact::stated(method.exclusive || arguments.contains_key("x-expires")),
             single_active: Fact::stated(single_active).or(if_checked),
+            has_priorities: Fact::stated(arguments.contains_key("x-max-priority")),
             auto_delete: Fact::stated(method.auto_delete)
                 .or(if_checked)
                 .or(auto_delete_of(queue_type)),

@@ -1,7 +1,8 @@
 //! Publishes the messages that a handler returns, before their delivery is acked.
 //!
 //! Most calls have one result, which is confirmed at the first attempt, without a timer or an
-//! allocation. The handler's time limit and attempts do not count for the others.
+//! allocation. The handler's time limit and attempts do not count for the others. During the first
+//! attempt, the handler is free for the next delivery.
 //!
 //! The results go out in the task of their delivery. The publisher finds an invalid one among the
 //! others, and the worker repeats those that are nacked, returned or in doubt.
@@ -105,6 +106,7 @@ impl<R: IntoIterator<Item = Publication> + Send> Completion<R> for Arc<Sender> {
         delivery: &Delivery,
         failures: &RetryOrPark,
     ) -> Option<Result<(), Failed>> {
+        let under_way;
         // The block keeps the messages out of the future.
         let mut publish = pin!({
             // An iterator runs the application's code.
@@ -117,6 +119,7 @@ impl<R: IntoIterator<Item = Publication> + Send> Completion<R> for Arc<Sender> {
                 let results = once(first).chain(others).collect();
                 return Box::pin(self.complete_unsent(results, delivery, failures)).await;
             }
+            under_way = self.waiters.under_way(delivery, size_of_result(&first));
             self.until_revoked.publish_again(first)
         });
         let result = tokio::select! {
@@ -129,7 +132,7 @@ impl<R: IntoIterator<Item = Publication> + Send> Completion<R> for Arc<Sender> {
         };
         // The box keeps the task of each message small.
         let sending = Box::pin(retry_until_confirmed::send(
-            self, result, delivery, failures,
+            self, result, under_way, delivery, failures,
         ));
         Some(sending.await?.map_err(failure_of_only_result))
     }
@@ -149,8 +152,16 @@ impl Sender {
             1 => failure_of_only_result,
             _ => parking_failure,
         };
-        let sending =
-            retry_until_confirmed::send(self, Results::Unsent(results), delivery, failures);
+        let under_way = self
+            .waiters
+            .under_way(delivery, results.iter().map(size_of_result).sum());
+        let sending = retry_until_confirmed::send(
+            self,
+            Results::Unsent(results),
+            under_way,
+            delivery,
+            failures,
+        );
         Some(sending.await?.map_err(failure))
     }
 }
@@ -159,6 +170,10 @@ impl Sender {
 fn split_first<T>(items: impl IntoIterator<Item = T>) -> Option<(T, Vec<T>)> {
     let mut items = items.into_iter();
     Some((items.next()?, items.collect()))
+}
+
+fn size_of_result(result: &Publication) -> usize {
+    result.message.body().len()
 }
 
 /// A delivery that has gone back, or was rejected, has no results.

@@ -20,6 +20,7 @@ pub(super) struct ConsumerSlot {
     pub(super) watcher: Option<Waker>,
     pub(super) watched_len: usize,
     pub(super) end: Option<ConsumerEnd>,
+    gate: Option<Arc<dyn Gate>>,
 }
 
 /// The limits of a consumer's delivery buffer.
@@ -29,6 +30,19 @@ pub(crate) struct Bounds {
     /// The budget in bytes; `None` means `Limits::undelivered_bytes`.
     pub(crate) budget: Option<usize>,
     pub(crate) overflow: Overflow,
+    pub(crate) gate: Option<Arc<dyn Gate>>,
+}
+
+/// Sees each delivery of a consumer when it arrives, whether or not anybody reads.
+pub(crate) trait Gate: Send + Sync {
+    /// Runs under the connection's lock, and so leaves the wakers to its caller.
+    fn admit(&self, delivery: &Delivery, wake: &mut dyn FnMut(Waker)) -> Admission;
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Admission {
+    Buffer,
+    Requeue,
 }
 
 /// Why a consumer gets no more deliveries.
@@ -59,6 +73,7 @@ impl State {
             watcher: None,
             watched_len: 0,
             end: None,
+            gate: bounds.gate.clone(),
         };
         self.consumers.insert(consumer, new);
         self.channels[slot].consumers.insert(consumer);
@@ -96,7 +111,13 @@ impl State {
             return;
         };
         for delivery in deliveries {
-            slot.buffer.push(delivery);
+            let wake = &mut |waker| self.later.wake([waker]);
+            let gate = slot.gate.as_ref();
+            if gate.is_none_or(|gate| gate.admit(&delivery, wake) == Admission::Buffer) {
+                slot.buffer.push(delivery);
+            } else if let Ok(mut view) = self.conn.channel(delivery.tag().channel()) {
+                view.requeue_dropped(&delivery);
+            }
         }
         self.later.wake(slot.waker.take());
         if slot.watcher.is_some() && slot.buffer.queued() >= slot.watched_len {

@@ -1,4 +1,4 @@
-//! The deadlines of a channel's publishes, of its requests, and of its close.
+//! The deadlines of a channel's publishes, of its requests, of its held acks, and of its close.
 
 use std::time::Instant;
 
@@ -30,6 +30,7 @@ impl<P: PublishData> Channel<P> {
             deadline.start(after(now, shared.deadlines.close));
         }
         self.start_close_timeout(now, shared);
+        self.acks.start_deadline(now);
     }
 
     /// The time at which [`expire`](Self::expire) has to be called.
@@ -40,7 +41,8 @@ impl<P: PublishData> Channel<P> {
             Mode::Plain | Mode::Selecting(_) | Mode::Tx(_) => None,
         });
         let close: Option<Instant> = self.close_requests.first().and_then(|(_, it)| it.at());
-        earlier(earlier(own, close), self.rpcs.next_deadline())
+        let others = earlier(self.rpcs.next_deadline(), self.acks.deadline());
+        earlier(earlier(own, close), others)
     }
 
     #[cfg(feature = "tokio")]
@@ -50,6 +52,9 @@ impl<P: PublishData> Channel<P> {
 
     /// Handles the deadlines up to `now`.
     pub(in crate::proto) fn expire(&mut self, now: Instant, shared: &mut Shared<P>) {
+        if self.acks.deadline().is_some_and(|due| due <= now) {
+            self.send_acks(shared);
+        }
         // An undo can close the channel, so all overdue requests get their own error first.
         let overdue: Vec<(RequestId, Abandoned)> =
             std::iter::from_fn(|| self.rpcs.expire_one(now)).collect();

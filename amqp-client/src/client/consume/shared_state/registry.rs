@@ -6,9 +6,7 @@ use std::sync::{Arc, Weak};
 use amqp_codec::ShortStr;
 
 use super::SharedState;
-use crate::api::Consume;
 use crate::client::consume::got::Got;
-use crate::client::consume::state::WhoAcks;
 use crate::mutex::Mutex;
 
 /// The number of queues for which [`Registry::note_near_limit`] is remembered.
@@ -31,17 +29,15 @@ pub(in crate::client) struct Registry {
 }
 
 impl Registry {
-    pub(in crate::client) fn add(&self, consume: Consume, acks: WhoAcks) -> Arc<SharedState> {
-        let shared: Arc<SharedState> = SharedState::new(consume, acks);
-        let (queue, address) = (shared.queue().clone(), Arc::as_ptr(&shared).addr());
+    pub(in crate::client) fn add(&self, shared: &Arc<SharedState>) {
+        let (queue, address) = (shared.queue().clone(), Arc::as_ptr(shared).addr());
         let (mut subscribed, mut states) = (self.subscribed.lock(), self.all.lock());
         subscribed.entry(queue).or_default().insert(address);
         // Only in place of growing, so that starting many subscriptions takes linear time.
         if states.len() == states.capacity() {
             states.retain(|shared| shared.strong_count() > 0);
         }
-        states.push(Arc::downgrade(&shared));
-        shared
+        states.push(Arc::downgrade(shared));
     }
 
     pub(in crate::client) fn all(&self) -> Vec<Arc<SharedState>> {

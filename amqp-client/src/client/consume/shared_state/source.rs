@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use super::SharedState;
 use super::held_back::HeldBack;
+use super::lane::Lane;
 use crate::api::{self, Channel, Consume, Consumer};
 use crate::client::consume::committer::Committer;
 use crate::client::consume::saved_copy::SavedCopy;
@@ -31,6 +32,8 @@ pub(in crate::client::consume) struct Inlet {
     pub(in crate::client::consume) consumer: Consumer,
     /// Set if the channel is in transaction mode.
     pub(in crate::client::consume) committer: Option<Arc<Committer>>,
+    /// Is set if the subscription may get a reserve.
+    pub(in crate::client::consume) lane: Option<Arc<Lane>>,
 }
 
 /// A message that a requeue would drop. It stays unacked until the queue has its copy.

@@ -39,6 +39,11 @@ pub(in crate::client::consume) enum Event<'a> {
     /// Nothing refers to this consumer any more.
     Forgotten(ConsumerKey),
 
+    /// The reader may also take deliveries from this consumer.
+    ReserveGrown(ConsumerKey),
+    /// It takes no more from any such consumer.
+    ReserveDismissed,
+
     TypeAnswered(Option<QueueType>),
     StreamAnswered(Fact),
     SingleActiveAnswered,

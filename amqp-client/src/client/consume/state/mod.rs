@@ -8,12 +8,15 @@
 //! | [`phase`] | whether deliveries are handed out, and how far a start, a replacement or a stop has come |
 //! | [`prefetch`] | the limit of the next consumer, and each reason to change it |
 //! | [`poison_guard`] | what to do about messages that have failed, which can lower that limit further |
+//! | [`reserve`] | how many further messages a worker prefetches, or why it gets none |
+//! | [`arrivals`] | from which of its consumers such a worker reads next |
 //! | [`unacked`] | whether the application may take one more delivery, over all its consumers |
 //! | [`replacement_plan`] | how a consumer is replaced, or that it must not be |
 //! | [`requeue_or_copy`] | how a message goes back to its queue |
 //! | [`key_order`] | how a worker with `ordered_by` hands its messages to the next one |
 //! | [`delivery_limit`] | what the count of a message means for its queue |
 
+mod arrivals;
 mod delivery_limit;
 mod event;
 mod key_order;
@@ -22,12 +25,14 @@ mod poison_guard;
 mod prefetch;
 pub(super) mod replacement_plan;
 mod requeue_or_copy;
+pub(in crate::client) mod reserve;
 mod subscription_state;
 #[cfg(test)]
 mod test_fixtures;
 mod unacked;
 mod who_acks;
 
+pub(super) use self::arrivals::{Arrival, Arrivals, LaneKey, Role};
 pub(in crate::client) use self::delivery_limit::{Counts, DeliveryLimit};
 pub(super) use self::event::{Cancel, DeliveryEvent, Event, Handled, Wake};
 pub(super) use self::phase::{Cause, Trigger};

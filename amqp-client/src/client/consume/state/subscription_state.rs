@@ -97,6 +97,9 @@ impl SubscriptionState {
             }
             Event::Forgotten(consumer) => self.unacked.remove(consumer),
 
+            Event::ReserveGrown(consumer) => self.unacked.add_to_reserve(consumer),
+            Event::ReserveDismissed => self.unacked.dismiss_reserve(),
+
             Event::TypeAnswered(queue_type) => self.answers.queue_type = queue_type,
             Event::StreamAnswered(is_stream) => self.answers.is_stream = is_stream,
             Event::SingleActiveAnswered => self.answers.single_active = Fact::Yes,
@@ -179,10 +182,11 @@ impl SubscriptionState {
         }
     }
 
-    /// The reader wants a delivery. If it may take one, that counts as held from now on.
+    /// The reader wants a delivery of this consumer. If it may take one, that counts as held from
+    /// now on.
     #[inline]
-    pub(in crate::client::consume) fn hold(&mut self) -> bool {
-        self.phase.hands_out() && self.current.is_some_and(|key| self.unacked.hold(key))
+    pub(in crate::client::consume) fn hold(&mut self, consumer: ConsumerKey) -> bool {
+        self.phase.hands_out() && self.is_read(consumer) && self.unacked.hold(consumer)
     }
 
     /// The reader has taken a message that has failed before. After [`Decision::Isolate`] it is no
@@ -297,7 +301,7 @@ impl SubscriptionState {
 
     fn found_nothing(&mut self, consumer: ConsumerKey) -> Wake {
         let wake = self.release(consumer);
-        match self.phase == Phase::Active && self.unacked.ask_for_more(consumer) {
+        match self.is_active(consumer) && self.unacked.ask_for_more(consumer) {
             true => Wake::Everybody,
             false => wake,
         }
@@ -315,7 +319,7 @@ mod tests {
         let consumer = state.add_consumer(1).key;
         for trigger in [Stop(Cause::Asked), Accepted(consumer), Checked] {
             state.advance(trigger);
-            assert!(!state.hold());
+            assert!(!state.hold(consumer));
         }
         assert!(state.is_drained(consumer));
     }

@@ -34,6 +34,7 @@ pub(in crate::client) fn v4_0(queue: QueueDeclare) -> DeliveryLimit {
             limits_deliveries: true,
             counts_requeues: true,
             requeues_in_order: true,
+            ranks_consumers: true,
             ..Behaviour::default()
         },
     }

@@ -1,7 +1,7 @@
 //! Counts the unsettled deliveries of a subscription.
 //!
 //! The broker limits each consumer by itself. [`Unacked`] applies the application's limit to all
-//! consumers of the subscription together.
+//! consumers of the subscription together, except to those of a worker's reserve.
 
 use slab::Slab;
 
@@ -19,7 +19,7 @@ pub(super) struct Unacked {
     pub(super) guard: PoisonGuard,
     replacements: Replacements,
     consumers: Slab<Tally>,
-    /// The deliveries that the application holds, and that the broker has not taken back.
+    /// The deliveries that the application holds, and that count against its limit.
     held: u64,
     /// How many of `held` are from a failed commit, and wait for the next consumer. They do not
     /// count against the limit, because that consumer takes over only if the application reads on.
@@ -47,6 +47,8 @@ pub(in crate::client::consume) struct RunningLimit {
 #[derive(Debug, Default)]
 struct Tally {
     standing: Standing,
+    /// Whether the reader takes deliveries from this consumer of a reserve.
+    is_on_call: bool,
     prefetch: u16,
     /// What a worker has added to `prefetch` for the retries that wait.
     extra: u16,
@@ -69,6 +71,8 @@ enum Standing {
     Valid,
     /// Those that are too large keep out others that the application waits for.
     FullOfOversized,
+    /// They are valid, but come on top of the application's limit.
+    Reserve,
     /// The broker may deliver them again.
     Interrupted,
     /// The channel has closed, and the broker has them all again.
@@ -145,6 +149,29 @@ impl Unacked {
         }))
     }
 
+    /// Makes a consumer part of the reserve, from which the reader takes deliveries.
+    pub(super) fn add_to_reserve(&mut self, key: ConsumerKey) {
+        self.degrade(key, Standing::Reserve);
+        self.consumers[key.0].is_on_call = true;
+    }
+
+    /// The reader takes no more from the reserve.
+    pub(super) fn dismiss_reserve(&mut self) {
+        for (_, tally) in &mut self.consumers {
+            tally.is_on_call = false;
+        }
+    }
+
+    #[inline]
+    pub(super) fn is_on_call(&self, key: ConsumerKey) -> bool {
+        self.consumers[key.0].is_on_call
+    }
+
+    pub(super) fn holds_from_reserve(&self) -> bool {
+        let holds = |tally: &Tally| tally.standing == Standing::Reserve && tally.held > 0;
+        self.consumers.iter().any(|(_, tally)| holds(tally))
+    }
+
     pub(super) fn interrupt(&mut self, key: ConsumerKey) {
         self.degrade(key, Standing::Interrupted);
     }
@@ -164,8 +191,10 @@ impl Unacked {
         let tally: &mut Tally = &mut self.consumers[key.0];
         let before: Standing = tally.standing;
         tally.standing = before.max(standing);
-        if before < Standing::Interrupted && standing >= Standing::Interrupted {
+        if before < Standing::Reserve && standing >= Standing::Reserve {
             self.held -= tally.held;
+        }
+        if standing >= Standing::Interrupted {
             tally.too_large = 0;
         }
         before < standing
@@ -224,11 +253,11 @@ impl Unacked {
     #[inline]
     pub(super) fn hold(&mut self, key: ConsumerKey) -> bool {
         let tally: &Tally = &self.consumers[key.0];
-        if self.is_full(tally) || !self.guard.admits_more() {
+        if (self.is_full(tally) && !tally.is_on_call) || !self.guard.admits_more() {
             self.is_awaited = true;
             return false;
         }
-        self.held += u64::from(tally.standing < Standing::Interrupted);
+        self.held += u64::from(tally.standing < Standing::Reserve);
         self.consumers[key.0].held += 1;
         true
     }
@@ -238,7 +267,7 @@ impl Unacked {
     pub(super) fn release(&mut self, key: ConsumerKey) -> bool {
         let tally: &mut Tally = &mut self.consumers[key.0];
         tally.held -= 1;
-        self.held -= u64::from(tally.standing < Standing::Interrupted);
+        self.held -= u64::from(tally.standing < Standing::Reserve);
         std::mem::take(&mut self.is_awaited)
     }
 

@@ -70,9 +70,12 @@ pub(in crate::client::consume) async fn end(
             let _ = timeout(TIME_TO_SETTLE, consumer.ended()).await;
         }
     };
+    // This consumer also keeps the queue alive for the messages of the reserve.
+    let is_idle =
+        |state: &SubscriptionState| state.is_drained(source.key) && !state.holds_from_reserve();
     tokio::select! {
         biased;
-        () = source.drained() => {}
+        () = shared.wait_for(is_idle) => {}
         _ = timeout(client.options.close_deadline(), patience) => {}
     }
     release(client, source, facts).await;
@@ -156,18 +159,19 @@ pub(in crate::client::consume) async fn retire(
         let _ = timeout(TIME_TO_SETTLE, source.drained()).await;
     }
     source.shared.handle(Trigger::Interrupted);
+    requeue_now(client, source, facts).await;
+}
+
+/// Takes a consumer through step 4, and waits until the broker has read the requeues.
+pub(super) async fn requeue_now(client: &ClientContext, source: &Source, facts: QueueFacts) {
     release(client, source, facts).await;
     let _ = source.channel.flush().await;
 }
 
-/// Ends a consumer that nobody has read.
-pub(in crate::client::consume) async fn end_probe(
-    client: &ClientContext,
-    probe: &Source,
-    facts: QueueFacts,
-) {
-    release(client, probe, facts).await;
-    close(client, probe, facts).await;
+/// Ends a consumer whose messages go back at once: a probe, or one of a reserve.
+pub(super) async fn end_unread(client: &ClientContext, source: &Source, facts: QueueFacts) {
+    release(client, source, facts).await;
+    close(client, source, facts).await;
 }
 
 /// Runs the task of a consumer. `Client::close` waits for it through `open`, unless the stop of its
@@ -217,6 +221,9 @@ pub(in crate::client::consume) async fn wait_for_dropped(
 /// Steps 3 and 4. After a timeout the next step follows, because the broker requeues whatever stays unsettled.
 async fn release(client: &ClientContext, source: &Source, facts: QueueFacts) {
     let consumer = &source.consumer;
+    if let Some(lane) = &source.lane {
+        lane.close();
+    }
     let is_drained = source.ask(SubscriptionState::is_drained);
     if is_drained && hands_over_by_closing(source, facts).await {
         let _ = source

@@ -10,15 +10,30 @@ use crate::api::{Channel, Connection, Consume};
 use crate::client::broker_errors::ErrorClass;
 use crate::client::consume::client_context::ClientContext;
 use crate::client::consume::committer::Committer;
-use crate::client::consume::shared_state::Inlet;
-use crate::client::consume::state::WhoAcks;
+use crate::client::consume::shared_state::{Inlet, Lane, SharedState};
+use crate::client::consume::state::{Role, WhoAcks};
 use crate::client::session::pool::Pool;
 use crate::client::topology::facts::Fact;
 use crate::client::topology::key::Key;
 use crate::declare::QueueType;
-use crate::driver::Event;
+use crate::driver::{Event, Gate};
 use crate::error::{Error, ErrorKind};
 use crate::proto::{ChannelId, KnownType};
+
+/// Starts a consumer that the application reads, on a channel of its own.
+pub(super) async fn open_for_reader(
+    client: &ClientContext,
+    pool: &Arc<Pool>,
+    consume: &Consume,
+    shared: &Arc<SharedState>,
+) -> Result<Inlet, Error> {
+    if shared.handlers.is_none() {
+        return open(client, pool, consume, shared.acks).await;
+    }
+    let channel = pool.channel().await?;
+    let lane = Some(shared.add_lane(Role::First));
+    consume_on(client, pool, consume, channel, None, lane).await
+}
 
 /// Starts a consumer on a channel of its own.
 pub(super) async fn open(
@@ -29,14 +44,14 @@ pub(super) async fn open(
 ) -> Result<Inlet, Error> {
     if acks == WhoAcks::InTransactions {
         let (channel, committer) = Committer::open(pool, &consume.method.queue).await?;
-        return consume_on(client, pool, consume, channel, Some(committer)).await;
+        return consume_on(client, pool, consume, channel, Some(committer), None).await;
     }
     let channel = match consume.method.no_ack {
         // The messages of a consumer that starts after its timeout would be lost.
         true => pool.new_channel().await?,
         false => pool.channel().await?,
     };
-    consume_on(client, pool, consume, channel, None).await
+    consume_on(client, pool, consume, channel, None, None).await
 }
 
 /// Starts a consumer on the channel of another one, as a successor in transaction mode needs.
@@ -49,15 +64,24 @@ pub(super) async fn open_beside(
     // The consumers of a channel need different tags.
     let consume: Consume = consume.tag(client.ids.next());
     let channel: Channel = other.channel.share();
-    consume_on(client, pool, &consume, channel, other.committer.clone()).await
+    consume_on(
+        client,
+        pool,
+        &consume,
+        channel,
+        other.committer.clone(),
+        None,
+    )
+    .await
 }
 
-async fn consume_on(
+pub(super) async fn consume_on(
     client: &ClientContext,
     pool: &Pool,
     consume: &Consume,
     channel: Channel,
     committer: Option<Arc<Committer>>,
+    lane: Option<Arc<Lane>>,
 ) -> Result<Inlet, Error> {
     let mut sent = consume.clone();
     let name = client.topology.name(&consume.method.queue)?;
@@ -83,10 +107,16 @@ async fn consume_on(
         committer: committer.clone(),
         is_answered: false,
     };
+    let gate = lane.clone().map(|lane| lane as Arc<dyn Gate>);
     let consumer = client
         .connections
         .quarantine
-        .watch(reading, name, &pool.connection, channel.consume(sent))
+        .watch(
+            reading,
+            name,
+            &pool.connection,
+            channel.consume_through(sent, gate),
+        )
         .await;
     attempt.is_answered = !matches!(&consumer, Err(error) if error.kind() == ErrorKind::Timeout);
     Ok(Inlet {
@@ -95,6 +125,7 @@ async fn consume_on(
         channel,
         consumer: consumer?,
         committer: committer.inspect(|committer| committer.add_consumer()),
+        lane,
     })
 }
 

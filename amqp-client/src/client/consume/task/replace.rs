@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::{Task, cancel, end, give_back};
+use super::{Task, cancel, end, give_back, reserve};
 use crate::api::Consumer;
 use crate::client::broker_errors::ErrorClass;
 use crate::client::consume::shared_state::{Interruption, SharedState, Source};
@@ -196,7 +196,7 @@ impl Task {
         }
         let _ = old.channel.flush().await;
         if let Some(probe) = self.probe.take() {
-            end::end_probe(&self.client, &probe, self.facts).await;
+            end::end_unread(&self.client, &probe, self.facts).await;
         }
         self.shared.handle(Trigger::ChangeBegun);
     }
@@ -330,9 +330,10 @@ impl Task {
         end::end_in_background(&self.client, old, self.facts);
     }
 
-    /// Ends what is left of changes, after an interruption or a stop.
+    /// Ends the reserve and what is left of changes, after an interruption or a stop.
     pub(super) fn abort_change(&mut self) {
         self.retired = JoinSet::new();
+        reserve::abandon(&self.client, &self.shared, self.facts);
         for source in [self.successor.take(), self.probe.take()]
             .into_iter()
             .flatten()

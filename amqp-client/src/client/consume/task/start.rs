@@ -5,6 +5,7 @@ use std::sync::Arc;
 use amqp_codec::MethodId;
 use tokio::task::JoinSet;
 
+use super::reserve::Advice;
 use super::stream_seeker::StreamSeeker;
 use super::{Task, end, open};
 use crate::client::backoff::Backoff;
@@ -63,6 +64,7 @@ pub(in crate::client::consume) async fn start(
         bookmark,
         successor: None,
         probe: None,
+        advice: Advice::default(),
         next_change: None,
         change_backoff: Backoff::slow(),
         reading,
@@ -101,7 +103,7 @@ async fn open_first(
         first = seeker.pin(first).await?;
     }
 
-    let inlet = open::open(client, pool, &first, shared.acks).await?;
+    let inlet = open::open_for_reader(client, pool, &first, shared).await?;
     shared.handle(PrefetchEvent::Applied(first.prefetch));
     let source = Source::new(shared, inlet, bookmark.track.clone());
     shared.handle(Event::StreamAnswered(is_stream));
@@ -123,7 +125,7 @@ impl Task {
                 open::open_beside(&self.client, &self.pool, consume, old).await?
             }
             Some(_) | None => {
-                open::open(&self.client, &self.pool, &consume, self.shared.acks).await?
+                open::open_for_reader(&self.client, &self.pool, &consume, &self.shared).await?
             }
         };
         self.shared.handle(PrefetchEvent::Applied(prefetch));

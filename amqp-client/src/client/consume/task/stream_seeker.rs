@@ -35,7 +35,7 @@ const ASSUMED_TRANSIT: Duration = Duration::from_secs(1);
 /// The parts of a task that it takes to find a place in a stream.
 pub(super) struct StreamSeeker<'t> {
     pub(super) client: &'t ClientContext,
-    pub(super) shared: &'t SharedState,
+    pub(super) shared: &'t Arc<SharedState>,
     pub(super) pool: &'t Arc<Pool>,
     pub(super) bookmark: &'t mut Bookmark,
 }
@@ -93,7 +93,7 @@ impl StreamSeeker<'_> {
     }
 
     async fn open(&self, consume: &Consume) -> Result<Inlet, Error> {
-        open::open(self.client, self.pool, consume, self.shared.acks).await
+        open::open_for_reader(self.client, self.pool, consume, self.shared).await
     }
 
     /// Starts a consumer where the last one has stopped. The queue may be a stream.

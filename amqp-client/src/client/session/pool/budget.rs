@@ -19,6 +19,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
+use super::headroom::Headroom;
 use super::{Pool, Waiters};
 use crate::client::broker_errors::channel_limit;
 use crate::error::{Closed, Error, UsageError};
@@ -43,6 +44,7 @@ pub(in crate::client) struct ChannelBudget {
     held: AtomicUsize,
     /// Under a limit, the callers of all connections wait here.
     pub(super) waiters: Waiters,
+    pub(in crate::client) headroom: Headroom,
     /// Keeps two callers from releasing the same channels.
     releasing: tokio::sync::Mutex<()>,
     slow: Notify,

@@ -54,7 +54,8 @@ impl TxSubscription {
             return Err(Error::other(NO_STREAM));
         }
         let subscription =
-            Subscription::start_with(handle, consuming, consume, WhoAcks::InTransactions).await?;
+            Subscription::start_with(handle, consuming, consume, WhoAcks::InTransactions, None)
+                .await?;
         Ok(TxSubscription {
             subscription,
             publisher,

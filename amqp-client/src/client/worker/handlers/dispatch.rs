@@ -14,8 +14,10 @@ use super::stop::{Running, StopSignal};
 use super::task_pool::{SWEEP_INTERVAL, Start, Tasks};
 use super::waiting_retries::RetryScheduler;
 use crate::api::Consume;
+use crate::client::consume::handlers::Handlers;
 use crate::client::consume::reader::Reader;
 use crate::client::consume::state::WhoAcks;
+use crate::client::consume::state::reserve::{self, Obstacle};
 use crate::client::consume::subscription::Subscription;
 use crate::client::worker::worker_state::WorkerState;
 use crate::error::Error;
@@ -24,7 +26,7 @@ use crate::error::Error;
 #[derive(Debug)]
 pub(in crate::client) struct Handling {
     pub(in crate::client) queue: String,
-    /// A prefetch of 0 stands for the concurrency.
+    /// A prefetch of 0 stands for the concurrency, and a reserve.
     pub(in crate::client) consume: Consume,
     pub(in crate::client) concurrency: u16,
     pub(in crate::client) time_limit: Option<Duration>,
@@ -44,6 +46,27 @@ impl Handling {
 
     pub(in crate::client) fn calls(&self, client: &WorkerState) -> Arc<Calls> {
         Calls::new(self.time_limit, client.consume.recorder.clone())
+    }
+
+    /// Lets the prefetch follow the work, unless the program has set one.
+    pub(in crate::client) fn follow_work(&self, obstacle: Option<Obstacle>) {
+        if self.consume.prefetch == 0 {
+            let obstacle = (self.concurrency == 1)
+                .then_some(Obstacle::Order)
+                .or(obstacle);
+            let handlers = || Arc::new(Handlers::new(self.concurrency, obstacle));
+            self.in_progress.handlers.get_or_init(handlers);
+        }
+    }
+
+    /// How many deliveries can do without a handler while their results or replies are under way.
+    /// With a concurrency of 1, a later message must not overtake them.
+    pub(in crate::client) fn most_under_way(&self) -> usize {
+        match self.consume.prefetch {
+            _ if self.concurrency == 1 => 0,
+            0 => reserve::MAX_MESSAGES.into(),
+            prefetch => prefetch.saturating_sub(self.concurrency).into(),
+        }
     }
 
     /// Checks all options, and returns those of the consumer.
@@ -97,6 +120,7 @@ pub(in crate::client) async fn each(
         client.consume.clone(),
         options.consume.clone(),
         options.acks,
+        options.in_progress.handlers.get().cloned(),
     );
     let subscription = subscription.await?;
     let queue = options.consume.method.queue.to_string();

@@ -5,7 +5,7 @@ pub(in crate::client) mod dispatch;
 pub(in crate::client) mod error;
 pub(super) mod key_order;
 pub(super) mod outage;
-pub(super) mod permits;
+pub(in crate::client) mod permits;
 pub(in crate::client) mod stop;
 pub(in crate::client) mod task_pool;
 pub(in crate::client) mod waiting_retries;

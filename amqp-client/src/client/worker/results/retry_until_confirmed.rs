@@ -17,6 +17,7 @@ use crate::client::consume::delivery::Delivery;
 use crate::client::publish::failure::{FailureReason, PublishFailure, Published};
 use crate::client::publish::outcomes::PublishRecord;
 use crate::client::session::watched::Watched;
+use crate::client::worker::handlers::permits::SetAside;
 use crate::client::worker::retries::retry_or_park::RetryOrPark;
 use crate::message::Publication;
 
@@ -48,6 +49,7 @@ struct Attempts<'a> {
 pub(super) async fn send(
     sender: &Sender,
     results: Results<'_>,
+    under_way: Option<SetAside<'_>>,
     delivery: &Delivery,
     failures: &RetryOrPark,
 ) -> Option<Result<(), PublishFailure>> {
@@ -58,7 +60,7 @@ pub(super) async fn send(
         since: Instant::now(),
         has_fault: Watched::new(false),
     };
-    let mut waiting = WaitingDelivery::new(&sender.waiters, delivery, failures);
+    let mut waiting = WaitingDelivery::new(&sender.waiters, delivery, failures, under_way);
     let mut pending = FuturesUnordered::<Boxed<'_, Attempt>>::new();
     match results {
         Results::Unsent(results) => {

@@ -41,8 +41,10 @@ const MAX_STRETCH: usize = 30;
 pub(in crate::client::worker) struct Capacity {
     /// If so many occupy a handler, the worker handles no other message.
     pub(in crate::client::worker) handlers: usize,
-    /// So many more can wait without a handler, if the broker refuses their results.
-    pub(in crate::client::worker) spare: usize,
+    /// So many more need no handler during the first attempt of their results.
+    pub(in crate::client::worker) under_way: usize,
+    /// So many can go on without one if the broker refuses their results. A reserve adds none.
+    pub(in crate::client::worker) refused: usize,
 }
 
 /// What the waits of one worker share.
@@ -80,6 +82,17 @@ impl Waiters {
         }
     }
 
+    /// Frees the handler of a delivery whose results have this size. But a stop loses the results
+    /// of a message that will not come again, or parks it, so those stay few.
+    #[inline]
+    pub(super) fn under_way(&self, delivery: &Delivery, size: usize) -> Option<SetAside<'_>> {
+        let most = self.capacity.under_way;
+        if most == 0 || !comes_again(delivery) {
+            return None;
+        }
+        self.in_progress.set_aside(most, delivery.size() + size)
+    }
+
     fn are_many_held_up(&self) -> bool {
         let held_up = self.held_up.load(Ordering::Relaxed);
         held_up >= self.capacity.handlers
@@ -108,6 +121,9 @@ pub(super) struct WaitingDelivery<'w> {
     /// Whether an attempt has failed or has taken long, and the precautions are taken.
     is_held_up: bool,
     obstacle: Obstacle,
+    /// Frees the handler until an attempt fails, or has taken a second.
+    under_way: Option<SetAside<'w>>,
+    /// Frees the handler after a refusal.
     set_aside: Option<SetAside<'w>>,
     /// The result that has last met the obstacle, and the failure.
     cause: Option<String>,
@@ -127,6 +143,7 @@ impl<'w> WaitingDelivery<'w> {
         waiters: &'w Waiters,
         delivery: &'w Delivery,
         failures: &'w RetryOrPark,
+        under_way: Option<SetAside<'w>>,
     ) -> Self {
         WaitingDelivery {
             waiters,
@@ -135,6 +152,7 @@ impl<'w> WaitingDelivery<'w> {
             since: Instant::now(),
             is_held_up: false,
             obstacle: Obstacle::Other,
+            under_way,
             set_aside: None,
             cause: None,
             problem: None,
@@ -148,6 +166,10 @@ impl<'w> WaitingDelivery<'w> {
                 biased;
                 output = &mut step => return Some(output),
                 () = self.waiters.next_tick() => {}
+            }
+            // Ticks are coarse, so this is a second on average.
+            if self.since.elapsed() >= TICK / 2 {
+                self.under_way = None;
             }
             if self.since.elapsed() >= LONG_WAIT {
                 Box::pin(self.take_long()).await?;
@@ -194,9 +216,9 @@ impl<'w> WaitingDelivery<'w> {
         cause.unwrap_or("the broker has not confirmed a result")
     }
 
-    /// A refusal concerns one destination, so the messages for others can go on. But a stop loses
-    /// the results of a message that will not come again, or parks it, so those stay few.
+    /// A refusal concerns one destination, so the messages for others can go on.
     fn free_handler(&mut self) {
+        self.under_way = None;
         if self.obstacle == Obstacle::Refusal
             && self.set_aside.is_none()
             && comes_again(self.delivery)
@@ -206,7 +228,7 @@ impl<'w> WaitingDelivery<'w> {
                 capacity,
                 ..
             } = self.waiters;
-            self.set_aside = in_progress.set_aside(capacity.spare);
+            self.set_aside = in_progress.set_aside(capacity.refused, 0);
         }
     }
 

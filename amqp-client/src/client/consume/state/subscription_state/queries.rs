@@ -134,15 +134,26 @@ impl SubscriptionState {
         self.current == Some(consumer)
     }
 
+    /// Whether the application may get further deliveries of this consumer.
+    #[inline]
+    pub(super) fn is_read(&self, consumer: ConsumerKey) -> bool {
+        self.is_current(consumer) || (self.phase == Active && self.unacked.is_on_call(consumer))
+    }
+
     /// Whether the application reads from this consumer, and no change has begun.
-    pub(super) fn is_active(&self, consumer: ConsumerKey) -> bool {
+    pub(in crate::client::consume) fn is_active(&self, consumer: ConsumerKey) -> bool {
         self.phase == Active && self.is_current(consumer)
     }
 
     /// Whether the application holds no delivery of this consumer, and will get none.
     #[inline]
     pub(in crate::client::consume) fn is_drained(&self, consumer: ConsumerKey) -> bool {
-        !self.is_current(consumer) && self.held_of(consumer) == 0
+        !self.is_read(consumer) && self.held_of(consumer) == 0
+    }
+
+    /// Whether a handler still works on a message of the reserve.
+    pub(in crate::client::consume) fn holds_from_reserve(&self) -> bool {
+        self.unacked.holds_from_reserve()
     }
 
     #[inline]
