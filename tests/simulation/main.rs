@@ -1,6 +1,6 @@
 //! Deterministic simulations over a simulated network, each from one seed and in virtual time. [`service`] runs whole
-//! services with `Client`, [`events`] workers with several subscribers or many stops, and [`price`]
-//! measures short programs without a fault. The other modules run connections,
+//! services with `Client`, [`events`] workers with several subscribers or many stops,
+//! [`reserves`] workers that choose their prefetch, and [`price`] measures short programs without a fault. The other modules run connections,
 //! their driver included, against a model of a broker:
 //!
 //! - The client is the real one: [`Connection::open_over`](amqp_client::Connection::open_over) one end of a stream that
@@ -35,8 +35,10 @@ mod plan;
 mod price;
 mod races;
 mod random;
+mod reserves;
 mod runner;
 mod service;
+mod stage;
 mod truth;
 mod workload;
 mod world;
@@ -61,6 +63,11 @@ const SERVICES: Simulation = Simulation {
 const EVENTS: Simulation = Simulation {
     filter: "events_keep",
     simulate: events::simulate,
+};
+
+const RESERVES: Simulation = Simulation {
+    filter: "reserves_cost",
+    simulate: reserves::simulate,
 };
 
 fn simulate(seed: u64, plan: Plan, record: bool) -> Report {
@@ -217,6 +224,11 @@ fn services_hold_their_invariants() {
 #[test]
 fn events_keep_their_order_and_have_few_copies() {
     run(EVENTS, 20, 20, &[], events::CASES);
+}
+
+#[test]
+fn reserves_cost_no_message_and_little_time() {
+    run(RESERVES, 14, 14, &[], &[(reserves::FULL, 14)]);
 }
 
 /// The checks find a broker that lies, so that they can fail.

@@ -11,8 +11,8 @@ use amqp_client::prelude::*;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use super::stage::{Stage, durable, number};
 use crate::random::Random;
+use crate::stage::{Stage, durable, number};
 
 pub(super) const RESULTS_WAIT: &str = "a stop while results wait";
 pub(super) const STOPPED_AT_TAKEOVER: &str = "a stop within a second of the first call";

@@ -2,11 +2,11 @@
 //! excuse. A seed plays one of two stories: [`subscribers`] or [`deploys`].
 
 mod deploys;
-mod stage;
 mod subscribers;
 
 use crate::journal::Report;
 use crate::runner;
+use crate::stage::Stage;
 
 /// What the usual seeds must reach, and how many of them.
 pub(crate) const CASES: &[(&str, u64)] = &[
@@ -19,7 +19,7 @@ pub(crate) const CASES: &[(&str, u64)] = &[
 
 pub(crate) fn simulate(seed: u64, record: bool) -> Report {
     let play = async |journal| {
-        let stage = stage::Stage::new(journal).await;
+        let stage = Stage::new(journal).await;
         match stage.journal.seed % 2 {
             0 => subscribers::play(stage).await,
             _ => deploys::play(stage).await,

@@ -8,8 +8,8 @@ use std::time::Duration;
 use amqp_client::prelude::*;
 use tokio::time::sleep;
 
-use super::stage::{Stage, durable, number};
 use crate::random::Random;
+use crate::stage::{Stage, durable, number};
 
 pub(super) const STATED: &str = "a full subscriber in the topology";
 pub(super) const UNSTATED: &str = "a full subscriber outside the topology";

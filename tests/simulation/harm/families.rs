@@ -165,7 +165,38 @@ const ORDERED_STOPS: Family = Family {
     ..GENERAL
 };
 
-const FAMILIES: [Family; 10] = [
+const RESERVES: Family = Family {
+    properties: &[
+        Ordinary,
+        AutoDelete,
+        SingleActive,
+        Expires,
+        Ttl,
+        Bytes,
+        Limit0,
+        Limit1,
+        Limit5,
+        Delayed,
+    ],
+    stated: &[Stated::All, Stated::Partly, Stated::AllButPolicy],
+    interfaces: &[Reserve],
+    events: &[
+        Calm,
+        Stop,
+        Cut,
+        Crash,
+        LongJob,
+        AllSlow,
+        Replaced,
+        Outage,
+        Outage2Cuts,
+        OutageTimeouts,
+    ],
+    paces: &[Pace::Brisk],
+    ..NARROW
+};
+
+const FAMILIES: [Family; 11] = [
     GENERAL,
     SHARED_LISTINGS,
     TRANSACTIONS,
@@ -176,6 +207,7 @@ const FAMILIES: [Family; 10] = [
     READERS,
     OBSTRUCTED_SAVES,
     ORDERED_STOPS,
+    RESERVES,
 ];
 
 pub(crate) fn every_world() -> BTreeSet<World> {
@@ -274,6 +306,10 @@ fn history_fits(world: World) -> bool {
 fn interface_fits(world: World) -> bool {
     match world.interface {
         Subscription | Worker | Ordered | Batches | ListAndRead | Tx | Get => true,
+        // Where a requeue counts, it is enough to see that the queue most at risk gets no reserve.
+        Reserve => {
+            (world.version, world.kind) != (Version::V4_0, Kind::Quorum) || world.property == Limit0
+        }
         DrainJob => matches!(world.property, Ordinary | SingleActive | Limit5),
         // After a listing nobody uses the queue, so it expires whatever the program has done.
         Listing => world.property != Expires,
@@ -283,15 +319,15 @@ fn interface_fits(world: World) -> bool {
 fn event_fits(world: World) -> bool {
     let is_consumer = matches!(
         world.interface,
-        Subscription | Worker | Ordered | Batches | Tx
+        Subscription | Worker | Ordered | Reserve | Batches | Tx
     );
     let is_quorum = world.kind == Kind::Quorum;
     match world.event {
         Calm => true,
         // A subscription has no way to say that its database is down.
-        Outage => matches!(world.interface, Worker | Batches | Get),
+        Outage => matches!(world.interface, Worker | Reserve | Batches | Get),
         Outage1Cut | Outage2Cuts | Outage4Cuts | OutageTimeouts => {
-            matches!(world.interface, Worker | Batches)
+            matches!(world.interface, Worker | Reserve | Batches)
         }
         Stop | Cut | LongJob => is_consumer,
         Crash => {
@@ -301,7 +337,7 @@ fn event_fits(world: World) -> bool {
         }
         SlowCall => world.interface == Batches,
         // The messages would expire whatever the program does.
-        AllSlow => world.interface == Batches && world.property != Ttl,
+        AllSlow => matches!(world.interface, Batches | Reserve) && world.property != Ttl,
         Replaced => is_consumer && matches!(world.property, Ordinary | AutoDelete),
         Pause => world.interface == Subscription,
         Often | SecondReader | SecondListing => world.interface == Listing,
@@ -313,7 +349,7 @@ fn event_fits(world: World) -> bool {
 fn pace_fits(world: World) -> bool {
     let is_abrupt = matches!(world.event, Stop | Crash);
     match world.pace {
-        Pace::Slow => true,
+        Pace::Slow | Pace::Brisk => true,
         Pace::Quick if world.history == Trickling => true,
         Pace::Quick => is_abrupt && matches!(world.property, Ordinary | SingleActive),
     }

@@ -62,7 +62,8 @@ impl Outcome {
         let world = scene.world;
         let overlaps = calls.windows(2).any(|pair| overlap(pair[0], pair[1]));
         let is_in_order = !overlaps && outcome.handled.is_sorted_by_key(|handled| handled.id);
-        outcome.is_reordered = world.property == Property::SingleActive && !is_in_order;
+        let needs_order = world.property == Property::SingleActive && world.concurrency() == 1;
+        outcome.is_reordered = needs_order && !is_in_order;
         outcome.unhandled = expected.len() - seen.len();
 
         for id in expected.filter(|id| !world.is_poison(*id) && !remains.waiting.contains(id)) {

@@ -49,6 +49,7 @@ pub(crate) async fn run(process: &Arc<Process>) -> Result {
         Interface::Subscription
         | Interface::Worker
         | Interface::Ordered
+        | Interface::Reserve
         | Interface::Batches
         | Interface::DrainJob
         | Interface::ListAndRead => consume(process, &channel).await?,

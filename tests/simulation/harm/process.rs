@@ -11,7 +11,6 @@ use tokio_util::sync::CancellationToken;
 use crate::links::Links;
 use crate::scene::{Call, Scene};
 use crate::words::{Event, Interface};
-use crate::world::MARKED;
 
 const PAUSE: Duration = Duration::from_secs(20);
 const DRAIN_JOB_TIMEOUT: Duration = Duration::from_millis(150);
@@ -59,7 +58,7 @@ impl Process {
         let end = start + time;
         scene.stay_busy_until(end);
         sleep(time / 2).await;
-        if ids.contains(&MARKED) {
+        if ids.contains(&scene.world.marked()) {
             self.meet_event();
         }
         sleep(time / 2).await;
@@ -104,10 +103,13 @@ impl Process {
 
     fn failure(&self, ids: &[u32]) -> Option<Failure> {
         let world = self.scene.world;
-        if self.scene.start.elapsed() < world.outage() {
+        let has_begun =
+            world.interface != Interface::Reserve || self.scene.event_has_come.is_cancelled();
+        if has_begun && self.scene.start.elapsed() < world.outage() {
             return Some(Failure::DatabaseIsDown);
         }
-        (world.event == Event::BadMessage && ids.contains(&MARKED)).then_some(Failure::BadMessage)
+        (world.event == Event::BadMessage && ids.contains(&world.marked()))
+            .then_some(Failure::BadMessage)
     }
 
     fn meet_event(&self) {

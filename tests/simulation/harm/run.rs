@@ -61,6 +61,10 @@ impl Run {
             self.watch(&scene, &operator),
         )?;
 
+        if self.program == Program::WithClient && world.needs_reserve() {
+            let channels = scene.channels.lock().unwrap().len();
+            assert!(channels > 1, "{world} has had no reserve");
+        }
         if rabbitmq.is_some() {
             operator.clean_up().await?;
             scene.node.clean_up()?;

@@ -1,7 +1,9 @@
 //! What the processes of one run share.
 
+use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 
+use amqp_client::proto::ChannelId;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -26,6 +28,8 @@ pub(crate) struct Scene {
     pub(crate) end: CancellationToken,
     /// Is cancelled in the first call for the marked message, or when a listing shows a message.
     pub(crate) event_has_come: CancellationToken,
+    /// The channels on which messages have come before the event.
+    pub(crate) channels: Mutex<HashSet<ChannelId>>,
     /// In the order of their ends.
     pub(crate) calls: Mutex<Vec<Call>>,
     busy_until: Mutex<Instant>,
@@ -41,6 +45,7 @@ impl Scene {
             start,
             end: CancellationToken::new(),
             event_has_come: CancellationToken::new(),
+            channels: Mutex::default(),
             calls: Mutex::default(),
             busy_until: Mutex::new(start + world.outage()),
         })

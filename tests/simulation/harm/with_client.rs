@@ -28,7 +28,7 @@ pub(crate) async fn run(process: &Arc<Process>) -> Result {
         Interface::Subscription | Interface::DrainJob | Interface::ListAndRead => {
             subscribe(process, &client).await?;
         }
-        Interface::Worker | Interface::Ordered | Interface::Batches => {
+        Interface::Worker | Interface::Ordered | Interface::Reserve | Interface::Batches => {
             work(process, &client).await?
         }
         Interface::Tx => commit_each(process, &client).await?,
@@ -69,7 +69,7 @@ async fn work(process: &Arc<Process>, client: &Client) -> Result {
     if world.interface == Interface::Ordered {
         worker = worker.ordered_by(|_| ());
     }
-    let worker = match world.access {
+    let mut worker = match world.access {
         Access::Full => worker,
         // This user may not declare retry queues.
         Access::ReadOnly => worker.dead_letter_failures(),
@@ -82,7 +82,10 @@ async fn work(process: &Arc<Process>, client: &Client) -> Result {
         Ok(worker.run_batches(BATCH, BATCH_WAIT, handler, stop).await?)
     } else {
         let handler = move |message| handle(process.clone(), vec![message]);
-        Ok(worker.prefetch(PREFETCH).run(handler, stop).await?)
+        if world.interface != Interface::Reserve {
+            worker = worker.prefetch(PREFETCH);
+        }
+        Ok(worker.run(handler, stop).await?)
     }
 }
 
@@ -115,6 +118,10 @@ async fn poll(process: &Arc<Process>, client: &Client) -> Result {
 
 async fn handle(process: Arc<Process>, batch: Vec<Arc<Delivery>>) -> Result<(), HandlerError> {
     let ids: Vec<_> = batch.iter().map(|message| id_of(message.body())).collect();
+    if !process.scene.event_has_come.is_cancelled() {
+        let channels = batch.iter().map(|message| message.tag().channel());
+        process.scene.channels.lock().unwrap().extend(channels);
+    }
     let result = process.handle(&ids).await;
     result.map_err(|failure| match failure {
         Failure::DatabaseIsDown => HandlerError::unavailable("the database is down"),

@@ -111,6 +111,8 @@ words! {
         Worker = "worker",
         /// A worker with `ordered_by`, whose messages all have one key.
         Ordered = "ordered",
+        /// A worker without a prefetch of its own, whose event comes when its reserve is full.
+        Reserve = "reserve",
         Batches = "batches",
         /// A subscription that ends when no message has come for 150 ms.
         DrainJob = "drain-job",
@@ -177,6 +179,8 @@ words! {
     Pace {
         Slow = "300ms",
         Quick = "20ms",
+        /// Quick enough for a reserve of four times the concurrency.
+        Brisk = "50ms",
     }
 }
 

@@ -19,8 +19,8 @@ use crate::{Result, families, plain, promises};
 pub(crate) const PREFETCH: u16 = 20;
 pub(crate) const BATCH: u16 = 10;
 pub(crate) const BATCH_WAIT: Duration = Duration::from_millis(100);
-/// The event comes in the call for this message.
-pub(crate) const MARKED: u32 = 2;
+/// A reserve is full after so many messages.
+const BEFORE_RESERVE: u32 = 240;
 
 /// Outlasts the time in which the retries of [`History::Trickling`] come back.
 const BACKLOG: Duration = Duration::from_secs(6);
@@ -51,13 +51,39 @@ impl World {
                 let calls = BACKLOG.div_duration_f32(self.usual_call_time()).round() as u32;
                 calls * u32::from(self.concurrency() * self.batch_size())
             }
+            _ if self.interface == Interface::Reserve => BEFORE_RESERVE + 160,
             (_, Property::Delayed) => 200,
             _ => 50,
         }
     }
 
+    /// The event comes in the call for this message.
+    pub(crate) fn marked(self) -> u32 {
+        self.first_of_event() + 2
+    }
+
+    /// The first message whose call can be slow.
+    fn first_of_event(self) -> u32 {
+        match self.interface {
+            Interface::Reserve => BEFORE_RESERVE,
+            _ => 0,
+        }
+    }
+
+    /// Whether `Client` must have a reserve when the event comes, or the world shows nothing.
+    pub(crate) fn needs_reserve(self) -> bool {
+        let is_requeue_free = self.version == Version::V4_3 || self.kind == Kind::Classic;
+        let is_obstacle = match self.property {
+            Property::Limit0 | Property::Limit1 | Property::Delayed => self.stated == Stated::All,
+            Property::SingleActive => true,
+            _ => false,
+        };
+        self.interface == Interface::Reserve && is_requeue_free && !is_obstacle
+    }
+
     pub(crate) fn concurrency(self) -> u16 {
         match (self.interface, self.property) {
+            (Interface::Reserve, _) => PREFETCH,
             (_, Property::SingleActive) => 1,
             (Interface::Worker, _) => PREFETCH,
             _ => 1,
@@ -85,14 +111,15 @@ impl World {
 
     /// Whether no program can handle this message, so that its loss is no harm.
     pub(crate) fn is_poison(self, id: u32) -> bool {
-        matches!(self.event, Event::Crash | Event::BadMessage) && id == MARKED
+        matches!(self.event, Event::Crash | Event::BadMessage) && id == self.marked()
     }
 
     pub(crate) fn call_time(self, ids: &[u32]) -> Duration {
+        let first = self.first_of_event();
         match self.event {
-            Event::AllSlow => Duration::from_secs(5),
-            Event::SlowCall | Event::Replaced if ids.contains(&0) => Duration::from_secs(3),
-            Event::LongJob if ids.contains(&0) => Duration::from_secs(20),
+            Event::AllSlow if ids.iter().all(|id| *id >= first) => Duration::from_secs(5),
+            Event::SlowCall | Event::Replaced if ids.contains(&first) => Duration::from_secs(3),
+            Event::LongJob if ids.contains(&first) => Duration::from_secs(20),
             _ => self.usual_call_time(),
         }
     }
@@ -101,6 +128,7 @@ impl World {
         match self.pace {
             Pace::Slow => Duration::from_millis(300),
             Pace::Quick => Duration::from_millis(20),
+            Pace::Brisk => Duration::from_millis(50),
         }
     }
 

@@ -33,7 +33,8 @@ const DEFAULT_SEEDS: Range<u64> = 0..700;
 const REPEATS: usize = 200;
 
 /// The cases that the default seeds must reach, each in at least so many lives.
-const CASES: [(&str, usize); 5] = [
+const CASES: [(&str, usize); 6] = [
+    ("a reserve", 20),
     ("a renewed token", 20),
     ("an expired token", 3),
     ("a refused channel", 20),

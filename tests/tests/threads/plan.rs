@@ -30,6 +30,7 @@ pub(crate) enum Role {
     Get,
     ReadStream,
     Work,
+    WorkWithReserve,
     StopWaitingWorker,
     Request,
     Transact,
@@ -74,6 +75,10 @@ pub(crate) enum Access {
 impl Plan {
     pub(crate) fn choose(rng: &mut Rng) -> Self {
         let mut roles: Vec<_> = (0..rng.usize(1..4)).map(|_| choose_role(rng)).collect();
+        // The steps of other actors would bring the faults and the ending before the reserve.
+        if one_in(rng, 12) {
+            roles = vec![Role::WorkWithReserve];
+        }
         let access = match rng.u8(..8) {
             0 => Access::Tokens,
             1 => Access::LimitOnChannels(rng.usize(12..16)),
@@ -173,6 +178,7 @@ fn choose_version(rng: &mut Rng, roles: &[Role], access: Access) -> Version {
     // LavinMQ's streams and delivery limits have other rules.
     let needs_rabbitmq = access != Access::Password
         || roles.contains(&Role::ReadStream)
+        || roles.contains(&Role::WorkWithReserve)
         || roles.contains(&Role::StopWaitingWorker);
     let versions = [
         (Version::V4_0, 2),

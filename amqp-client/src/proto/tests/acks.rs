@@ -52,6 +52,42 @@ fn the_acks_of_all_channels_go_out_with_one_write() {
 }
 
 #[test]
+fn held_acks_wait_for_their_number_their_time_another_frame_or_a_cancel() {
+    let (mut session, id, tags) = delivered(9);
+    let nothing: [&str; 0] = [];
+    session.view(id).hold_acks(3);
+    ack(&mut session, &[tags[1], tags[0]]);
+    assert_eq!(session.sent(), nothing);
+    ack(&mut session, &tags[2..3]);
+    assert_eq!(session.sent(), ["1 basic.ack 3 multiple"]);
+
+    for (tag, expected) in [(3, "1 basic.ack 4"), (4, "1 basic.ack 5")] {
+        ack(&mut session, &[tags[tag]]);
+        assert_eq!(session.sent(), nothing);
+        session.advance(Duration::from_millis(3));
+        assert_eq!(session.sent(), nothing);
+        session.advance(Duration::from_millis(1));
+        assert_eq!(session.sent(), [expected]);
+    }
+
+    ack(&mut session, &tags[5..6]);
+    session
+        .view(id)
+        .settle(tags[6], Settle::Reject { requeue: false })
+        .expect("outstanding");
+    assert_eq!(session.sent()[0], "1 basic.ack 6");
+
+    ack(&mut session, &tags[7..8]);
+    session
+        .view(id)
+        .cancel(RequestId(99), text("c"))
+        .expect("open");
+    assert_eq!(session.sent(), ["1 basic.ack 8", "1 basic.cancel"]);
+    ack(&mut session, &tags[8..]);
+    assert_eq!(session.sent(), ["1 basic.ack 9"]);
+}
+
+#[test]
 fn joining_can_be_turned_off() {
     let mut session = Session::open_with(options().without_joined_acks(), tune());
     let id = session.channel();

@@ -12,6 +12,7 @@ mod parked_queue;
 mod policies;
 mod refused_copies;
 mod reports;
+mod reserve;
 mod results;
 mod retry_routing;
 mod shop;

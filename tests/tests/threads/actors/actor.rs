@@ -82,15 +82,15 @@ impl Actor {
 
     /// Puts the messages into the queue, without the client.
     pub(super) fn fill(&self) {
-        let queue = self.world.broker.queue(&self.queue);
+        (0..MESSAGES).for_each(|number| self.put(number));
+    }
+
+    pub(super) fn put(&self, number: Number) {
         let key = self.queue.as_str().try_into().unwrap();
         let persistent = Message::new("").persistent();
-        for number in 0..MESSAGES {
-            let body = number.to_string().into();
-            let message =
-                server::Message::new(&ShortStr::EMPTY, &key, &persistent.properties(), body);
-            assert!(queue.put_message(message));
-        }
+        let body = number.to_string().into();
+        let message = server::Message::new(&ShortStr::EMPTY, &key, &persistent.properties(), body);
+        assert!(self.world.broker.queue(&self.queue).put_message(message));
     }
 
     /// Checks the outcome of a publish to the queue, from which nobody consumes.

@@ -7,6 +7,7 @@ mod consuming;
 mod health;
 mod publishing;
 mod requests;
+mod reserve;
 mod shared_channel;
 mod topology;
 mod transactions;
@@ -28,6 +29,7 @@ impl Actor {
             Role::Get => consuming::get(self, client).await,
             Role::ReadStream => consuming::read_stream(self, client).await,
             Role::Work => working::work(self, client).await,
+            Role::WorkWithReserve => reserve::work(self, client).await,
             Role::StopWaitingWorker => working::stop_waiting_worker(self, client).await,
             Role::Request => requests::request(self, client).await,
             Role::Transact => transactions::transact(self, client).await,

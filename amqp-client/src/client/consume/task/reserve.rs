@@ -104,6 +104,7 @@ impl Keeper<'_> {
                 return End::Unwanted;
             }
             if next > size && starting.is_none() {
+                tracing::debug!(queue = %OneLine(shared.queue()), reserve = next, "the worker raises its prefetch");
                 starting = Some(Box::pin(start(
                     self.client,
                     self.pool,
@@ -154,6 +155,7 @@ impl Keeper<'_> {
     async fn give_back(&self) {
         let shared = &self.first.shared;
         let reserve = shared.reserve();
+        tracing::debug!(queue = %OneLine(shared.queue()), "the worker gives its reserve back");
         let may_lose =
             |source: &Arc<Source>| source.situation(self.facts).may_lose_crossing_delivery();
         let is_readable = |source: &Arc<Source>| !may_lose(source) && !source.is_revoked();

@@ -13,15 +13,15 @@ use crate::network::{self, Roads};
 use crate::random::Random;
 
 #[derive(Clone)]
-pub(super) struct Stage {
-    pub(super) journal: Arc<Journal>,
-    pub(super) broker: Arc<Broker>,
-    pub(super) version: Version,
+pub(crate) struct Stage {
+    pub(crate) journal: Arc<Journal>,
+    pub(crate) broker: Arc<Broker>,
+    pub(crate) version: Version,
     roads: Roads,
 }
 
 impl Stage {
-    pub(super) async fn new(journal: Arc<Journal>) -> Self {
+    pub(crate) async fn new(journal: Arc<Journal>) -> Self {
         let mut random = Random::of(journal.seed, "events", 0);
         let version = random.pick(&[Version::V4_0, Version::V4_3]);
         let roads = Roads {
@@ -41,7 +41,7 @@ impl Stage {
         }
     }
 
-    pub(super) async fn client(&self, topology: Topology) -> Client {
+    pub(crate) async fn client(&self, topology: Topology) -> Client {
         let stage = self.clone();
         let options = ClientOptions::from(ConnectOptions::new()).open_with(move |options| {
             let journal = &stage.journal;
@@ -57,19 +57,19 @@ impl Stage {
         client
     }
 
-    pub(super) fn fill(&self, queue: &str, messages: usize) {
+    pub(crate) fn fill(&self, queue: &str, messages: usize) {
         for number in 0..messages {
             assert!(self.broker.queue(queue).put(number.to_string()));
         }
     }
 
     /// The numbers of the messages that are ready in a queue.
-    pub(super) fn ready(&self, queue: &str) -> Vec<usize> {
+    pub(crate) fn ready(&self, queue: &str) -> Vec<usize> {
         let messages = self.broker.queue(queue).messages();
         Vec::from_iter(messages.iter().map(|message| number(message.body())))
     }
 
-    pub(super) async fn until_empty(&self, queue: &str) {
+    pub(crate) async fn until_empty(&self, queue: &str) {
         let _waiting = self.journal.waits(format!("{queue} to be empty"));
         let queue = self.broker.queue(queue);
         while queue.ready() + queue.unacked() > 0 {
@@ -78,10 +78,10 @@ impl Stage {
     }
 }
 
-pub(super) fn number(body: &[u8]) -> usize {
+pub(crate) fn number(body: &[u8]) -> usize {
     str::from_utf8(body).unwrap().parse().unwrap()
 }
 
-pub(super) fn durable(name: &str, kind: QueueType) -> QueueDeclare {
+pub(crate) fn durable(name: &str, kind: QueueType) -> QueueDeclare {
     QueueDeclare::new(name).durable().queue_type(kind)
 }
