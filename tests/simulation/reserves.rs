@@ -92,11 +92,12 @@ async fn play(stage: Stage) {
     let without = Run::new(&stage, plan, "fixed", HANDLERS as u16)
         .play()
         .await;
-    // One slow call, which can be the very last, takes longer than the rest of the story.
-    let margin = if plan.hazard == SomeSlow {
-        Duration::from_secs(2)
-    } else {
-        REACTION
+    let margin = match plan.hazard {
+        // One slow call, which can be the very last, takes longer than the rest of the story.
+        SomeSlow => Duration::from_secs(2),
+        // The pause before the probe that ends an outage is random.
+        Outage => PAUSE,
+        _ => REACTION,
     };
     if with_reserve > (without * 4 / 3).max(without + margin) {
         journal.fault(format_args!(

@@ -326,6 +326,8 @@ fn event_fits(world: World) -> bool {
         Calm => true,
         // A subscription has no way to say that its database is down.
         Outage => matches!(world.interface, Worker | Reserve | Batches | Get),
+        // The messages would expire whatever the program does.
+        OutageTimeouts if world.property == Ttl => false,
         Outage1Cut | Outage2Cuts | Outage4Cuts | OutageTimeouts => {
             matches!(world.interface, Worker | Reserve | Batches)
         }

@@ -27,6 +27,20 @@ pub(crate) enum Worlds {
 
 pub(crate) static PRICES: &[Price] = &[
     Price {
+        name: "reserve-counts",
+        reason: "A crash, a lost connection or a consumer timeout counts once against the reserve \
+                 of a worker. A queue whose limit of 0 is not stated looks like any other, where \
+                 the reserve makes the worker several times as fast.",
+        harms: &[Harm::LosesMessages, Harm::Sidelines],
+        worlds: Worlds::Reading(|world| {
+            let counts = matches!(
+                world.event,
+                Event::Crash | Event::Cut | Event::Outage2Cuts | Event::OutageTimeouts
+            );
+            world.needs_reserve() && world.property == Property::Limit0 && counts
+        }),
+    },
+    Price {
         name: "larger-copies",
         reason: "A copy is larger than its original, so it can push messages out of a queue that \
                  drops its head above a number of bytes. To the client, that queue looks like one \

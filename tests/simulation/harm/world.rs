@@ -78,7 +78,13 @@ impl World {
             Property::SingleActive => true,
             _ => false,
         };
-        self.interface == Interface::Reserve && is_requeue_free && !is_obstacle
+        let has_timeout = matches!(self.event, Event::AllSlow | Event::OutageTimeouts);
+        let may_be_deleted = match self.stated {
+            _ if self.version == Version::V4_3 => false,
+            Stated::Partly => has_timeout,
+            _ => self.property == Property::AutoDelete,
+        };
+        self.interface == Interface::Reserve && is_requeue_free && !is_obstacle && !may_be_deleted
     }
 
     pub(crate) fn concurrency(self) -> u16 {

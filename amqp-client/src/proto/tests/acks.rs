@@ -82,7 +82,7 @@ fn held_acks_wait_for_their_number_their_time_another_frame_or_a_cancel() {
         .view(id)
         .cancel(RequestId(99), text("c"))
         .expect("open");
-    assert_eq!(session.sent(), ["1 basic.ack 8", "1 basic.cancel"]);
+    assert_eq!(session.sent(), ["1 basic.ack 8", "1 basic.cancel c"]);
     ack(&mut session, &tags[8..]);
     assert_eq!(session.sent(), ["1 basic.ack 9"]);
 }

@@ -143,10 +143,10 @@ async fn some_workers_get_no_reserve_and_say_why_once() {
     for (version, options, reason) in rows {
         let log = Log::of_this_thread(Level::INFO);
         let stage = Simulated::with(version, Quorum, |queue| queue, |options| options).await;
-        let (running, _) = work(options(stage.worker())).await;
-        for _ in 0..350 {
-            stage.fill(0..12);
-            sleep(200 * MS).await;
+        let (running, _) = work(options(stage.worker().concurrency(2))).await;
+        for _ in 0..750 {
+            stage.fill(0..2);
+            sleep(100 * MS).await;
             assert_eq!(stage.broker.queue("work").consumers(), 1, "{reason:?}");
         }
         running.stop().await;

@@ -40,11 +40,18 @@ pub(in crate::client::consume) struct Turn {
 pub(in crate::client::consume) struct Arrivals {
     lanes: Vec<Lane>,
     lanes_so_far: u64,
-    /// The lane and the size of each delivery that the reader may take.
-    order: VecDeque<(LaneKey, usize)>,
+    /// The deliveries that the reader may take.
+    order: VecDeque<Unread>,
     /// Those of `order` that have a priority, while there is a reserve.
     urgent: VecDeque<(LaneKey, u64)>,
     traffic: Traffic,
+}
+
+#[derive(Debug)]
+struct Unread {
+    lane: LaneKey,
+    tag: u64,
+    size: usize,
 }
 
 /// One consumer.
@@ -84,7 +91,7 @@ impl Arrivals {
         if let Some(lane) = self.lanes.iter_mut().find(|lane| lane.key == key) {
             lane.access = Access::None;
         }
-        self.order.retain(|(lane, _)| *lane != key);
+        self.order.retain(|unread| unread.lane != key);
         self.urgent.retain(|(lane, _)| *lane != key);
     }
 
@@ -126,7 +133,11 @@ impl Arrivals {
 
         lane.unread_bytes += arrival.size;
         if lane.access == Access::All {
-            self.order.push_back((key, arrival.size));
+            self.order.push_back(Unread {
+                lane: key,
+                tag: arrival.tag,
+                size: arrival.size,
+            });
             if is_urgent {
                 self.urgent.push_back((key, arrival.tag));
             }
@@ -137,7 +148,7 @@ impl Arrivals {
     pub(in crate::client::consume) fn next(&self) -> Option<Turn> {
         let (lane, urgent) = match self.urgent.front() {
             Some((lane, tag)) => (*lane, Some(*tag)),
-            None => (self.order.front()?.0, None),
+            None => (self.order.front()?.lane, None),
         };
         Some(Turn { lane, urgent })
     }
@@ -145,11 +156,14 @@ impl Arrivals {
     /// The reader has taken the delivery with this tag.
     pub(in crate::client::consume) fn taken(&mut self, key: LaneKey, tag: u64) {
         self.urgent.retain(|urgent| *urgent != (key, tag));
-        let index = self.order.iter().position(|(lane, _)| *lane == key);
-        if let Some((_, size)) = index.and_then(|index| self.order.remove(index))
+        let index = self
+            .order
+            .iter()
+            .position(|unread| (unread.lane, unread.tag) == (key, tag));
+        if let Some(unread) = index.and_then(|index| self.order.remove(index))
             && let Some(lane) = self.lanes.iter_mut().find(|lane| lane.key == key)
         {
-            lane.unread_bytes -= size;
+            lane.unread_bytes -= unread.size;
         }
     }
 

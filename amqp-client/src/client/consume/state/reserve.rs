@@ -93,6 +93,9 @@ pub(in crate::client) enum Obstacle {
     /// A requeue counts as a failure, or delays the message.
     CostlyRequeue,
     LowDeliveryLimit,
+    /// The messages of the first consumer can wait for a whole call, and then need their own. If
+    /// that is too long, RabbitMQ before 4.3 closes their channel, which deletes such a queue.
+    AutoDelete,
     /// An urgent message would wait behind the reserve, and behind its requeued messages.
     Priorities,
     /// The broker has no channel or no connection to spare.
@@ -114,6 +117,11 @@ impl Obstacle {
         let has_low_limit = facts
             .delivery_limit
             .is_some_and(|limit| limit < MIN_DELIVERY_LIMIT);
+        let may_be_deleted = match facts.auto_delete {
+            _ if broker.requeues_before_cancel => false,
+            Fact::Unknown => facts.consumer_timeout.is_some(),
+            stated => stated == Fact::Yes,
+        };
         let checks = [
             (!broker.ranks_consumers, Obstacle::OtherBroker),
             (is_ranked, Obstacle::RankedConsumer),
@@ -124,6 +132,7 @@ impl Obstacle {
                 Obstacle::CostlyRequeue,
             ),
             (has_low_limit, Obstacle::LowDeliveryLimit),
+            (may_be_deleted, Obstacle::AutoDelete),
             (facts.has_priorities == Fact::Yes, Obstacle::Priorities),
         ];
         checks
@@ -149,6 +158,7 @@ impl Obstacle {
                  only if the topology states a classic queue)"
             }
             Obstacle::LowDeliveryLimit => "the delivery limit is below 4",
+            Obstacle::AutoDelete => "a consumer timeout could delete the queue",
             Obstacle::Priorities => "the messages have priorities",
             Obstacle::Channels => "the broker limits channels or connections",
         }

@@ -24,6 +24,7 @@ pub(crate) fn unknown() -> QueueDeclare {
 pub(in crate::client) fn v4_3(queue: QueueDeclare) -> DeliveryLimit {
     let mut limit = v4_0(queue);
     limit.broker.counts_requeues = false;
+    limit.broker.requeues_before_cancel = true;
     limit
 }
 

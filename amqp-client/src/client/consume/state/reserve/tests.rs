@@ -83,6 +83,17 @@ fn there_is_a_reserve_only_where_it_does_no_harm() {
         (plain.clone(), v4_0(quorum()), Some(CostlyRequeue)),
         (plain.clone(), v4_0(unknown()), Some(CostlyRequeue)),
         (plain.clone(), v4_3(delayed), Some(CostlyRequeue)),
+        (plain.clone(), v4_3(classic().auto_delete()), None),
+        (
+            plain.clone(),
+            v4_0(classic().auto_delete()),
+            Some(AutoDelete),
+        ),
+        (
+            plain.clone(),
+            v4_0(classic().passive().consumer_timeout(WINDOW)),
+            Some(AutoDelete),
+        ),
         (plain.clone(), absent, Some(UnknownQueue)),
         (plain.clone(), other_broker, Some(OtherBroker)),
         (
