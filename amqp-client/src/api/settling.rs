@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::ConfirmChannel;
 use crate::counts::Counts;
+use crate::driver::Settled;
 use crate::error::{Error, NotAcked, Operation};
 use crate::proto::{ConfirmStatus, PublishSeq};
 
@@ -31,7 +32,7 @@ impl ConfirmChannel {
     pub async fn wait_for_confirms(&self, deadline: Duration) -> Result<u64, Error> {
         let reported_before: Counts = self.mode.reported.by_handle();
         let last = PublishSeq(self.status().last);
-        if tokio::time::timeout(deadline, self.core.settled(last))
+        if tokio::time::timeout(deadline, self.core.settled(Settled::Through(last)))
             .await
             .is_err()
         {
@@ -49,6 +50,11 @@ impl ConfirmChannel {
             true => Ok(new.acked),
             false => Err(NotAcked(since_start).into()),
         }
+    }
+
+    /// Waits until the channel has more outcomes than `seen`, or has ended.
+    pub(crate) async fn outcome_after(&self, seen: Counts) {
+        self.core.settled(Settled::MoreThan(seen.settled())).await;
     }
 
     /// Returns the number and size of the publishes in flight, and the count of each outcome. After the channel has

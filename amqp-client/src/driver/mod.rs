@@ -34,7 +34,7 @@ pub use event::Event;
 pub(crate) use handle::{ChannelCore, ConnectionCore, Unwritten, View, Watcher};
 pub use state::Overflow;
 pub(crate) use state::{
-    Admission, Bounds, ConsumerEnd, DeliveryBatch, Gate, Revocation, Shared, Unread,
+    Admission, Bounds, ConsumerEnd, DeliveryBatch, Gate, Revocation, Settled, Shared, Unread,
 };
 pub(crate) use trace::{PublishSpan, process_span};
 pub(crate) use yielding::{Patience, Yielding};

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 use super::handle::ChannelCore;
-use super::state::State;
+use super::state::{Settled, State};
 use crate::error::{Closed, NotSent, PublishError};
 use crate::message::Unsent;
 use crate::proto::{PublishSeq, RoomNeeded};
@@ -52,12 +52,12 @@ impl ChannelCore {
         Err(PublishError::new(reason, unsent.take()))
     }
 
-    /// Waits until every publish up to and including `seq` has an outcome.
-    pub(crate) async fn settled(&self, seq: PublishSeq) {
+    /// Waits until the outcomes have come, or the channel has ended.
+    pub(crate) async fn settled(&self, outcomes: Settled) {
         let mut guard = WaitGuard::new(self, State::forget_settled);
         poll_fn(|cx| {
             self.shared().poll(cx, |state, wakeup| {
-                state.poll_settled(self.slot(), &mut guard.key, seq, wakeup)
+                state.poll_settled(self.slot(), &mut guard.key, outcomes, wakeup)
             })
         })
         .await;

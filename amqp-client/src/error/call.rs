@@ -90,7 +90,8 @@ pub enum UsageError {
     #[error("a stream does not support {0}")]
     NotForStreams(MethodId),
     /// This function of [`ChannelView`](crate::proto::ChannelView) cannot send the method. Or a
-    /// transaction cannot take a direct reply, because LavinMQ would corrupt the commit.
+    /// transaction cannot take a direct reply, because LavinMQ would corrupt the commit. Or an
+    /// ordered publisher has several channels.
     #[error("{method} cannot be sent with this function: {advice}")]
     WrongFunction {
         /// The method that was not sent.

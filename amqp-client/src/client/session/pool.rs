@@ -10,6 +10,7 @@ mod lease;
 mod openings;
 mod publishing;
 mod shared;
+mod spread;
 mod timeouts;
 mod usage;
 

@@ -73,6 +73,26 @@ pub(super) struct RoomWaiters {
     woken: usize,
 }
 
+/// The outcomes that a future waits for.
+#[derive(Clone, Copy)]
+pub(crate) enum Settled {
+    /// Those of all publishes up to this one.
+    Through(PublishSeq),
+    /// Any, once the channel has had more than this many.
+    MoreThan(u64),
+}
+
+impl Settled {
+    fn is_reached(self, conn: &Connection<OutcomeWaker>, id: ChannelId) -> bool {
+        match self {
+            Settled::Through(seq) => conn.settled_through(id, seq),
+            Settled::MoreThan(count) => conn
+                .confirm_status(id)
+                .is_none_or(|status| status.counts.settled() > count),
+        }
+    }
+}
+
 /// The number of futures that the first wave wakes.
 const FIRST_WAVE: usize = 8;
 
@@ -103,20 +123,20 @@ impl State {
         room.remove(key, &mut self.later);
     }
 
-    /// Returns `Ready` when every publish up to `seq` has an outcome. `key` identifies the future's queue entry, which
+    /// Returns `Ready` when the outcomes have come, or the channel has ended. `key` identifies the future's queue entry, which
     /// [`forget_settled`](Self::forget_settled) removes.
     pub(in crate::driver) fn poll_settled(
         &mut self,
         slot: usize,
         key: &mut Option<u64>,
-        seq: PublishSeq,
+        outcomes: Settled,
         wakeup: &mut Wakeup<'_>,
     ) -> Poll<()> {
         let channel = &mut self.channels[slot];
-        if channel.closed.is_some() || self.conn.settled_through(channel.id, seq) {
+        if channel.closed.is_some() || outcomes.is_reached(&self.conn, channel.id) {
             return Poll::Ready(());
         }
-        channel.settling.add(key, seq, wakeup, &mut self.later);
+        channel.settling.add(key, outcomes, wakeup, &mut self.later);
         self.mark_awaited(slot);
         Poll::Pending
     }
@@ -203,8 +223,8 @@ impl State {
     fn wake_settled(&mut self, slot: usize) {
         let channel = &mut self.channels[slot];
         let id = channel.id;
-        channel.settling.waiting.retain(|_, (seq, waker)| {
-            let settled = self.conn.settled_through(id, *seq);
+        channel.settling.waiting.retain(|_, (outcomes, waker)| {
+            let settled = outcomes.is_reached(&self.conn, id);
             if settled {
                 self.later.wake(waker.take());
             }

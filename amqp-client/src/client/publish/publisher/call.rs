@@ -196,12 +196,10 @@ impl Publisher {
         invalid: &Invalid,
     ) -> Option<Opened<Lease>> {
         let options: &Options = &self.options;
-        // With `wait_for_returns`, the outcome may come after the deadline. The fast path has no timer of its own, so
-        // such a publish goes through the queue.
-        if invalid.is_some() || options.confirm.return_wait.is_some() {
-            return None;
-        }
-        if options.own_lane.is_some() || self.queue.holds_back(options, publication) {
+        if invalid.is_some()
+            || !options.has_fast_path
+            || self.queue.holds_back(options, publication)
+        {
             return None;
         }
         options.ready_channel(&self.client, publication)

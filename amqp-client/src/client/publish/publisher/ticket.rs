@@ -49,7 +49,7 @@ impl<'p> Ticket<'p> {
         publish: Box<Publish>,
         invalid: Invalid,
     ) -> Result<Self, Box<PublishFailure>> {
-        if let Err(reason) = check_names(invalid) {
+        if let Err(reason) = check_names(invalid).and_then(|()| publisher.options.check()) {
             publisher.queue.stop_if_ordered(&publish);
             return Err(publish.fail(reason));
         }

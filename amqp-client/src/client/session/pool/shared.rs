@@ -1,6 +1,8 @@
 //! Publishers share one channel for each exchange, so that a refused publish does not affect other
 //! exchanges. A shared channel is *retired* when another caller needs a channel: it takes no new
 //! publishes, and becomes idle when its last user is done.
+//!
+//! A publisher can [add further channels](super::spread) for an exchange. Others use only the first.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -85,7 +87,25 @@ impl Pool {
         options: &ConfirmOptions,
         stream: Option<StreamId>,
     ) -> Result<Opened<Lease>, Error> {
-        let (channel, is_new) = self.shared.find_or_add(exchange, options, stream);
+        let (channel, is_new) = self.add_shared(exchange, options, stream, 1);
+        let opened: Result<Opened<Lease>, Error> = channel.wait().await;
+        if is_new {
+            // The next caller can retire this channel now, and must not count as stuck.
+            self.budget.waiters.freed.notify_waiters();
+        }
+        opened
+    }
+
+    /// Begins to open a shared channel, unless the exchange has `count` of them. Returns the new
+    /// channel or else the first, and whether it is new.
+    pub(super) fn add_shared(
+        self: &Arc<Self>,
+        exchange: &ShortStr<'static>,
+        options: &ConfirmOptions,
+        stream: Option<StreamId>,
+        count: usize,
+    ) -> (Opening<Lease>, bool) {
+        let (channel, is_new) = self.shared.find_or_add(exchange, options, stream, count);
         if is_new {
             let (pool, options, this) = (self.clone(), options.clone(), channel.clone());
             channel.start(&self.runtime, async move {
@@ -96,12 +116,7 @@ impl Pool {
                 leased
             });
         }
-        let opened: Result<Opened<Lease>, Error> = channel.wait().await;
-        if is_new {
-            // The next caller can retire this channel now, and must not count as stuck.
-            self.budget.waiters.freed.notify_waiters();
-        }
-        opened
+        (channel, is_new)
     }
 
     /// Closes the shared channels, so that the publishes whose confirms wait behind a stall are
@@ -128,6 +143,21 @@ impl SharedChannels {
         all.filter_map(|shared| shared.channel.opened()).collect()
     }
 
+    /// Returns the channels of an exchange that are usable or still opening, the oldest first.
+    pub(super) fn all_for(
+        &self,
+        exchange: &ShortStr<'static>,
+        options: &ConfirmOptions,
+        stream: Option<StreamId>,
+    ) -> Vec<Opening<Lease>> {
+        let state = self.0.lock();
+        let all = state.by_exchange.get(exchange).into_iter().flatten();
+        all.filter(|shared| shared.is_for(options, stream))
+            .filter(|shared| !shared.channel.is_spent(Lease::is_usable))
+            .map(|shared| shared.channel.clone())
+            .collect()
+    }
+
     /// Retires the next channel that fits, and returns it.
     pub(super) fn retire(&self, fits: impl Fn(&Opening<Lease>) -> bool) -> Option<Opening<Lease>> {
         let retired: Shared = self.0.lock().take(|shared| fits(&shared.channel))?;
@@ -149,13 +179,17 @@ impl SharedChannels {
         exchange: &ShortStr<'static>,
         options: &ConfirmOptions,
         stream: Option<StreamId>,
+        count: usize,
     ) -> (Opening<Lease>, bool) {
         // Declared before the guard, and therefore dropped after it.
         let mut spent: Vec<Shared> = Vec::new();
         let mut state = self.0.lock();
         let all: &mut Vec<Shared> = state.by_exchange.entry(exchange.clone()).or_default();
         spent.extend(all.extract_if(.., |shared| shared.channel.is_spent(Lease::is_usable)));
-        if let Some(channel) = with_options(all, options, stream) {
+        let present = all.iter().filter(|shared| shared.is_for(options, stream));
+        if present.count() >= count
+            && let Some(channel) = with_options(all, options, stream)
+        {
             return (channel.clone(), false);
         }
         let channel: Opening<Lease> = Opening::new();

@@ -1,0 +1,109 @@
+//! Spreads the publishes for one exchange over several [shared](super::shared) channels, because a
+//! quorum queue takes only about 100 publishes of each channel into a commit.
+//!
+//! The first of these channels is the one that other publishers use. The limits in flight are
+//! checked here for all of them together, so they do not depend on how many channels there are.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+
+use amqp_codec::ShortStr;
+
+use super::{Lease, Pool, SOFT_CHANNEL_LIMIT, StreamId};
+use crate::client::session::lazy::{Opened, Opening};
+use crate::config::ConfirmOptions;
+use crate::proto::ConfirmStatus;
+
+/// An open channel, and what it had in flight when it was looked at.
+struct Load {
+    channel: Opened<Lease>,
+    status: ConfirmStatus,
+}
+
+impl Pool {
+    /// Waits until the shared channels of an exchange together have room for a body of this size,
+    /// and returns the least busy of the first `count`. Returns `None` if none of those is open.
+    ///
+    /// The room is not reserved, so callers must take turns. If that channel is busy too, another
+    /// one is opened for later messages.
+    pub(in crate::client) async fn least_busy(
+        self: &Arc<Self>,
+        exchange: &ShortStr<'static>,
+        options: &ConfirmOptions,
+        stream: Option<StreamId>,
+        count: usize,
+        size: usize,
+    ) -> Option<Opened<Lease>> {
+        loop {
+            let channels = self.shared.all_for(exchange, options, stream);
+            let loads = Vec::from_iter(channels.iter().filter_map(Load::of));
+            if !has_room(&loads, options, size) {
+                next_outcome(&loads).await;
+                continue;
+            }
+
+            let allowed = loads.into_iter().take(count);
+            let least = allowed.min_by_key(|load| load.status.in_flight)?;
+            let wants_another = least.status.in_flight > 0
+                && channels.len() < count
+                && channels.iter().all(Opening::is_done);
+            if wants_another && self.can_spare_channel() {
+                self.add_shared(exchange, options, stream, count);
+            }
+            return Some(least.channel);
+        }
+    }
+
+    /// Whether one more channel for publishing would neither wait, nor take that of another user.
+    fn can_spare_channel(&self) -> bool {
+        self.channels_for_speed() > 0
+            && self.publishing_channels() < SOFT_CHANNEL_LIMIT
+            && !self.budget.is_spent()
+            && !self.waiters().has_any()
+    }
+}
+
+impl Load {
+    fn of(channel: &Opening<Lease>) -> Option<Load> {
+        let channel = channel.opened()?;
+        let status = channel.status();
+        channel.is_usable().then_some(Load { channel, status })
+    }
+
+    /// The publishes without an outcome. One that has timed out counts only for its own channel,
+    /// which is replaced if the confirm never comes.
+    fn unsettled(&self) -> u64 {
+        self.status
+            .last
+            .saturating_sub(self.status.counts.settled())
+    }
+}
+
+/// As on one channel, a body that exceeds the limit by itself waits until no other bytes are in
+/// flight.
+fn has_room(loads: &[Load], limits: &ConfirmOptions, size: usize) -> bool {
+    let messages: u64 = loads.iter().map(Load::unsettled).sum();
+    let bytes: usize = loads.iter().map(|load| load.status.bytes_in_flight).sum();
+    messages < limits.max_in_flight as u64
+        && (bytes == 0 || bytes.saturating_add(size) <= limits.max_bytes)
+}
+
+/// Waits until any of the channels has one more outcome, or has ended.
+async fn next_outcome(loads: &[Load]) {
+    let mut waits = Vec::from_iter(
+        loads
+            .iter()
+            .map(|load| Box::pin(load.channel.outcome_after(load.status.counts))),
+    );
+    poll_fn(|cx| {
+        match waits
+            .iter_mut()
+            .any(|wait| wait.as_mut().poll(cx).is_ready())
+        {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        }
+    })
+    .await;
+}
