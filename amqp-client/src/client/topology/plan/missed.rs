@@ -6,6 +6,14 @@ use std::collections::HashSet;
 use super::Plan;
 use crate::client::topology::key::Key;
 
+pub(super) struct Missed {
+    /// The item itself, and the exchanges that route to it.
+    senders: HashSet<Key>,
+    /// Where the search for a binding that is not back begins: at the one that it has last found.
+    /// Each message causes a search, which must not pass the restored bindings again.
+    search_from: Key,
+}
+
 impl Plan {
     /// Notes that the broker may lack an exchange or queue, and finds the exchanges that route to it.
     pub(super) fn miss(&mut self, key: &Key) {
@@ -16,7 +24,14 @@ impl Plan {
                 pending.extend(ends.filter_map(<[Key]>::first));
             }
         }
-        self.missed.insert(key.clone(), senders);
+        let search_from = key.clone();
+        self.missed.insert(
+            key.clone(),
+            Missed {
+                senders,
+                search_from,
+            },
+        );
 
         // A stream that has not started still has its bindings.
         if !self.repairs.is_starting(key) {
@@ -29,7 +44,7 @@ impl Plan {
     pub(in crate::client::topology) fn is_repairing(&mut self, key: &Key) -> bool {
         self.forget_repaired();
         let is_refused = |key| self.repairs.get(key).is_some_and(|it| it.is_refused);
-        self.missed.iter().any(|(missed, senders)| {
+        self.missed.iter().any(|(missed, Missed { senders, .. })| {
             let may_reach: bool =
                 missed == key || senders.contains(key) && !self.repairs.is_starting(missed);
             may_reach && !is_refused(missed)
@@ -59,12 +74,19 @@ impl Plan {
         let is_starting = |key| self.repairs.is_starting(key);
         // A stream that has not started holds up its own messages, not all of its exchange.
         let holds_up = |key| is_awaited(key) && !Key::queue(key).is_some_and(is_starting);
-        self.missed.retain(|key, _| match self.repairs.get(key) {
-            // One broken queue must not stop the publishes for all others.
-            Some(repair) => {
-                key.queue().is_none() || !repair.has_failed || repair.starting_since.is_some()
-            }
-            None => self.record.bindings_of(key).any(holds_up),
-        });
+        self.missed
+            .retain(|key, missed| match self.repairs.get(key) {
+                // One broken queue must not stop the publishes for all others.
+                Some(repair) => {
+                    key.queue().is_none() || !repair.has_failed || repair.starting_since.is_some()
+                }
+                None => {
+                    let mut bindings = self.record.bindings_from(key, &missed.search_from);
+                    let found = bindings.find(|binding| holds_up(*binding));
+                    found
+                        .inspect(|binding| missed.search_from.clone_from(binding))
+                        .is_some()
+                }
+            });
     }
 }

@@ -4,15 +4,16 @@
 //! any item. But in a cluster, the queues of a lost node stay silent or locked for many seconds.
 //! After [`SLOW_ANSWER`], each message and each consumer therefore waits only for what it needs.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{FIRST_CALL, Plan, Step};
+use super::{FIRST_CALL, Plan};
 use crate::client::topology::description::Item;
 use crate::client::topology::destinations::Destinations;
 use crate::client::topology::key::Key;
+use crate::client::topology::order::Id;
 use crate::client::topology::routing::Envelope;
 use crate::config::NEVER;
 
@@ -29,12 +30,15 @@ pub(super) struct Restoration {
     pub(super) answered_at: Instant,
     /// The queues whose subscriptions have not tried to consume on this connection.
     pub(super) unread: HashSet<Key>,
+    /// The unfinished first attempts for [streams of others](Plan::is_stream_of_others). Each
+    /// message asks for these, and must not search all steps.
+    pub(super) streams_of_others: BTreeSet<Id>,
 }
 
 impl Plan {
     /// Whether an item has not finished its first attempt on this connection.
     pub(in crate::client::topology) fn is_restoring(&self) -> bool {
-        self.first_attempts().next().is_some()
+        self.steps.range(..FIRST_CALL).next().is_some()
     }
 
     /// Returns until when all work waits for the first attempts if no more answers come.
@@ -73,6 +77,16 @@ impl Plan {
         }
     }
 
+    /// Notes a new repair, if it is a first attempt that all messages for exchanges wait for.
+    pub(super) fn note_first_attempt(&mut self, id: Id, key: &Key) {
+        if id < FIRST_CALL
+            && self.is_stream_of_others(key)
+            && let Some(restoration) = &mut self.link.restoration
+        {
+            restoration.streams_of_others.insert(id);
+        }
+    }
+
     /// Notes that the client is ready, so that nothing waits for a first attempt any more.
     pub(in crate::client::topology) fn end_restoration(&mut self) {
         self.link.restoration = None;
@@ -91,9 +105,9 @@ impl Plan {
         }
         let until: Instant = self.restoring_until()?;
         // Only the answer tells whether such a stream has started.
-        let has_unknown_bindings = |step: &Step| self.is_stream_of_others(&step.key);
+        let streams = &self.link.restoration.as_ref()?.streams_of_others;
         let waits: bool = destinations.items().any(|key| self.is_untried(key))
-            || !message.exchange.is_empty() && self.first_attempts().any(has_unknown_bindings);
+            || !message.exchange.is_empty() && !streams.is_empty();
         waits.then_some(until)
     }
 
@@ -117,9 +131,5 @@ impl Plan {
     pub(super) fn is_untried(&self, key: &Key) -> bool {
         let first_step = self.link.order.line(key).next();
         first_step.is_some_and(|id| id < FIRST_CALL)
-    }
-
-    fn first_attempts(&self) -> impl Iterator<Item = &Step> {
-        self.steps.range(..FIRST_CALL).map(|(_, step)| step)
     }
 }
