@@ -37,5 +37,5 @@ pub use compare::TableMap;
 #[cfg(feature = "serde")]
 pub use serde::SerdeError;
 pub use table::{RawTable, Table, TableIter};
-pub(crate) use table::{get, locate_entry, write_entry};
+pub(crate) use table::{get, keys, locate_entry, write_entry};
 pub use value::{Decimal, Value};

@@ -7,6 +7,8 @@
     reason = "properties without headers have less than 3 KiB, and headers have 4 GiB at most"
 )]
 
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -246,7 +248,7 @@ fn value_end(flag: u16, values: &[u8], at: usize) -> Option<usize> {
 /// properties.set_header(&"attempt".try_into().unwrap(), &Value::from(1));
 /// assert_eq!(properties.decode().message_id.unwrap(), "order-17");
 /// ```
-#[derive(Default, PartialEq, Eq)]
+#[derive(Default)]
 pub struct PropertyBuf {
     flags: u16,
     /// The delivery mode, which is stored outside `bytes`. Many programs set the delivery mode before `content-type`,
@@ -260,7 +262,19 @@ pub struct PropertyBuf {
     /// The property values in wire order, except the headers and the delivery mode. The header entries are stored after
     /// these values, because most programs set headers last.
     bytes: Vec<u8>,
+    /// How often `set_header` has searched the headers, since `header_names` was last built or tried.
+    searches: u8,
+    /// The name of each header, once there were many searches. Without this index, setting n headers one by one would
+    /// take quadratic time.
+    #[expect(
+        clippy::box_collection,
+        reason = "messages are moved often, and nearly none has an index"
+    )]
+    header_names: Option<Box<BTreeSet<Vec<u8>>>>,
 }
+
+/// For fewer headers, a search is cheaper than an index.
+const SEARCHES_BEFORE_INDEX: u8 = 64;
 
 const HEADERS: u16 = Property::Headers.flag();
 const DELIVERY_MODE: u16 = Property::DeliveryMode.flag();
@@ -277,6 +291,8 @@ impl PropertyBuf {
             len_before_headers: 0,
             values_len: 0,
             bytes: Vec::new(),
+            searches: 0,
+            header_names: None,
         }
     }
 
@@ -369,6 +385,7 @@ impl PropertyBuf {
             let len = entries.len() as u64;
             return Err(EncodeError::TooLong { len });
         }
+        self.header_names = None;
         self.bytes.truncate(self.values_len.into());
         self.bytes.extend_from_slice(entries);
         self.flags |= HEADERS;
@@ -379,15 +396,45 @@ impl PropertyBuf {
     #[inline]
     pub fn set_header(&mut self, name: &ShortStr<'_>, value: &Value<'_>) {
         if self.has(Property::Headers) {
-            self.remove_header(name.as_bytes());
+            self.make_way_for_header(name.as_bytes());
         }
         self.ensure_allocated();
         write_entry(&mut self.bytes, name, value);
         self.flags |= HEADERS;
     }
 
+    /// Removes the headers with the name of one that is about to be added.
+    fn make_way_for_header(&mut self, name: &[u8]) {
+        if self.header_names.is_none() {
+            self.searches += 1;
+            if self.searches < SEARCHES_BEFORE_INDEX {
+                return self.remove_entries(name);
+            }
+            self.searches = 0;
+            self.header_names = field::keys(self.split().1).map(Box::new);
+        }
+        let is_new = self
+            .header_names
+            .as_mut()
+            .is_some_and(|names| names.insert(name.to_vec()));
+        if !is_new {
+            self.remove_entries(name);
+        }
+    }
+
     /// Removes all headers with this name. Removing the last header also unsets the `headers` property.
     pub fn remove_header(&mut self, name: &[u8]) {
+        self.remove_entries(name);
+        if !self.has(Property::Headers) {
+            self.header_names = None;
+        } else if let Some(names) = &mut self.header_names {
+            names.remove(name);
+        }
+    }
+
+    fn remove_entries(&mut self, name: &[u8]) {
+        #[cfg(all(test, feature = "std"))]
+        tests::SEARCHED_BYTES.set(tests::SEARCHED_BYTES.get() + self.split().1.len());
         let entries_start = usize::from(self.values_len);
         while let Some((entry, _)) = locate_entry(self.split().1, name) {
             self.bytes
@@ -510,9 +557,24 @@ impl Clone for PropertyBuf {
             bytes = Vec::with_capacity(self.bytes.len().max(INITIAL_CAPACITY));
             bytes.extend_from_slice(&self.bytes);
         }
-        Self { bytes, ..*self }
+        Self {
+            bytes,
+            searches: 0,
+            header_names: None,
+            ..*self
+        }
     }
 }
+
+/// Leaves out the index, and the two lengths that follow from the rest.
+impl PartialEq for PropertyBuf {
+    fn eq(&self, other: &Self) -> bool {
+        (self.flags, self.delivery_mode, &self.bytes)
+            == (other.flags, other.delivery_mode, &other.bytes)
+    }
+}
+
+impl Eq for PropertyBuf {}
 
 impl TryFrom<&Properties<'_>> for PropertyBuf {
     type Error = EncodeError;
@@ -537,6 +599,8 @@ impl TryFrom<&Properties<'_>> for PropertyBuf {
             len_before_headers: position(flags, &bytes, Property::Headers).unwrap_or(0) as u16,
             values_len: bytes.len() as u16,
             bytes,
+            searches: 0,
+            header_names: None,
         };
         if let Some(mode) = properties.delivery_mode {
             buf.set_octet(Property::DeliveryMode, mode);
@@ -561,5 +625,29 @@ impl fmt::Debug for RawProperties<'_> {
             Ok(properties) => properties.fmt(f),
             Err(_) => f.debug_tuple("RawProperties").field(&self.0).finish(),
         }
+    }
+}
+
+#[cfg(all(test, feature = "std"))]
+mod tests {
+    use alloc::format;
+    use core::cell::Cell;
+
+    use super::*;
+
+    std::thread_local! {
+        /// The size of the headers at each search. Tests count this in place of time.
+        pub(super) static SEARCHED_BYTES: Cell<usize> = const { Cell::new(0) };
+    }
+
+    #[test]
+    fn a_chain_of_new_headers_does_not_search_the_earlier_ones() {
+        let mut properties = PropertyBuf::new();
+        for number in 0..10_000 {
+            let name = ShortStr::try_from(format!("header-{number}")).unwrap();
+            properties.set_header(&name, &Value::from(number));
+        }
+        let searched = SEARCHED_BYTES.get();
+        assert!(searched < properties.encoded_len(), "{searched}");
     }
 }

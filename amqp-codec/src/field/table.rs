@@ -1,3 +1,4 @@
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::fmt;
 use core::iter::FusedIterator;
@@ -314,6 +315,17 @@ pub(crate) fn locate_entry<'t>(content: &'t [u8], key: &[u8]) -> Option<(Range<u
     let start = content.len() - entry.len();
     let end = content.len() - after.len();
     Some((start..end, at_value))
+}
+
+/// Returns the key of each entry in an unchecked table, or `None` if an entry is malformed.
+pub(crate) fn keys(mut content: &[u8]) -> Option<BTreeSet<Vec<u8>>> {
+    let mut keys = BTreeSet::new();
+    while !content.is_empty() {
+        let (at_value, key) = short_bytes(content).ok()?;
+        keys.insert(key.to_vec());
+        content = raw_value(at_value).ok()?.0;
+    }
+    Some(keys)
 }
 
 /// Finds the first entry with this key. Returns two suffixes of `content`: the first starts at the entry, and the

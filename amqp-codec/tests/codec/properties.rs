@@ -2,7 +2,7 @@
 
 use amqp_codec::basic::{self, Properties};
 use amqp_codec::content::{self, Property, PropertyBuf, RawProperties};
-use amqp_codec::{Limits, RawTable, ShortStr, Value, short, table};
+use amqp_codec::{Limits, RawTable, ShortStr, Table, Value, short, table};
 use proptest::prelude::*;
 use proptest::sample::subsequence;
 
@@ -151,6 +151,32 @@ proptest! {
         prop_assert_eq!(left, expected);
         let others = Properties { headers: None, ..buf.decode() };
         prop_assert_eq!(others, Properties { headers: None, ..properties.clone() });
+    }
+
+    /// Long chains go through an index of the names, which must not change the encoding.
+    #[test]
+    fn long_chains_of_headers(steps in prop::collection::vec((0..300_u16, 0..120_u8), 0..500)) {
+        let (mut buf, mut model) = (PropertyBuf::new(), Vec::<(ShortStr<'static>, Value<'static>)>::new());
+        for (number, (step, name)) in (0_i32..).zip(steps) {
+            let name = ShortStr::try_from(name.to_string()).expect("short");
+            model.retain(|(other, _)| *other != name);
+            match step {
+                0 => {
+                    // The new table has other names, and one of them twice.
+                    model = ["1", "2", "3", "1"].map(|name| (name.try_into().expect("short"), Value::from(0))).into();
+                    buf.set_headers(&Table::from_iter(model.clone()).into()).expect("small");
+                }
+                1..30 => buf.remove_header(name.as_bytes()),
+                _ => {
+                    buf.set_header(&name, &Value::from(number));
+                    model.push((name, Value::from(number)));
+                }
+            }
+        }
+        let expected = Table::from_iter(model);
+        let encoded = buf.headers().unwrap_or_default();
+        prop_assert_eq!(encoded.as_bytes(), expected.as_bytes());
+        prop_assert_eq!(&buf.clone(), &buf);
     }
 
     /// `encode_publish` writes the same bytes as `encode_head`. If it adds a header, that header comes first in the
