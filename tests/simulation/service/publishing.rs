@@ -85,6 +85,10 @@ pub(super) async fn publisher(mut user: User, queue: usize) {
         publisher = publisher.not_mandatory();
     }
     let is_log: bool = user.stage.plan.queues[queue].is_log;
+    // Only the messages of a log have to keep their order.
+    if !is_log && matches!(setting, 2 | 4 | 5) {
+        publisher = publisher.channels(3);
+    }
     let is_wide: bool = is_log || user.stage.plan.queues[queue].exchanges().len() > 1;
     let is_ordered: bool = is_log && user.random.chance(800);
     // The first message of the ordered publisher, until it stops.

@@ -1,6 +1,7 @@
 //! Publishers, batches and sinks: their options, order, deadlines and outcomes. [`fault_table`]
 //! tries every way to publish against every fault.
 
+mod channels;
 mod fault_table;
 mod order;
 mod outbox;

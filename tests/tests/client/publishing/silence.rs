@@ -22,6 +22,8 @@ enum Way {
     OneInFlight,
     /// The second message waits for the confirm of the first.
     Ordered,
+    /// The second message waits for room in any of several channels.
+    Spread,
     Batch,
     Sink,
     Requests,
@@ -49,6 +51,7 @@ async fn send(client: &Client, way: Way, deadline: Duration, queues: [&str; 2]) 
         Way::Calls => call_each(publisher).await,
         Way::OneInFlight => call_each(publisher.in_flight(1, 1000)).await,
         Way::Ordered => call_each(publisher.in_flight(1, 1000).ordered()).await,
+        Way::Spread => call_each(publisher.in_flight(1, 1000).channels(4)).await,
         Way::Batch => {
             let mut batch = publisher.batch();
             for queue in queues {
@@ -97,7 +100,16 @@ async fn while_sending(send: impl AsyncFn(), check: impl Future<Output = ()>) {
 #[tokio::test(start_paused = true)]
 async fn health_names_the_oldest_publish_of_a_silent_connection() {
     use Way::*;
-    for way in [Calls, OneInFlight, Ordered, Batch, Sink, Requests, Commit] {
+    for way in [
+        Calls,
+        OneInFlight,
+        Ordered,
+        Spread,
+        Batch,
+        Sink,
+        Requests,
+        Commit,
+    ] {
         for (deadline, broker_reads) in [(30, true), (30, false), (2, true), (2, false)] {
             // A commit publishes nothing before the broker has answered its checks.
             if way == Commit && !broker_reads {
