@@ -132,20 +132,25 @@ async fn a_confirm_on_any_channel_makes_room_although_older_ones_are_missing() {
 
 #[tokio::test(start_paused = true)]
 async fn dropped_calls_keep_their_room_until_the_deadline() {
-    let (account, client) = unlimited().await;
-    let publisher = client.publisher().channels(4).in_flight(8, 1000);
-    let _held = account.broker.on_publish("work").hold().times(8);
-    drop(start_calls(&publisher, [1; 8]).await);
-    sleep(10 * SECOND).await;
-    let began = Instant::now();
-    publisher.publish("", "work", message("tea")).await.unwrap();
-    assert!((19..21).contains(&began.elapsed().as_secs()));
+    // With a limit of 1, there is only one channel, which has to be replaced.
+    for limit in [8, 1] {
+        let (account, client) = unlimited().await;
+        let publisher = client.publisher().channels(4).in_flight(limit, 1000);
+        let _held = account.broker.on_publish("work").hold().times(limit as u64);
+        drop(start_calls(&publisher, vec![1; limit]).await);
+        sleep(10 * SECOND).await;
+        let began = Instant::now();
+        publisher.publish("", "work", message("tea")).await.unwrap();
+        assert!((19..21).contains(&began.elapsed().as_secs()));
+    }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_message_without_room_fails_as_not_sent() {
     let (account, client) = unlimited().await;
     let publisher = client.publisher().channels(4).in_flight(2, 1000);
+    keep_busy(&account, &publisher).await;
+    account.broker.queue("work").purge();
     let _held = account.broker.on_publish("work").hold().always();
     // All have the same deadline, so the third has no time left when the others time out.
     let outcomes = join_all((0..3).map(|_| publisher.publish("", "work", message("tea")))).await;
@@ -216,7 +221,7 @@ async fn a_batch_and_other_publishers_keep_their_order() {
     let (account, client) = unlimited().await;
     let publisher = client.publisher().channels(4);
     let _held = account.broker.on_publish("work").hold().always();
-    let _calls = start_calls(&publisher, [1; 4]).await;
+    let _calls = start_calls(&publisher, [1; 12]).await;
 
     // Whatever is on a channel that closes is sent again.
     let _slow = account.broker.on_publish("empty").delay(SECOND).always();

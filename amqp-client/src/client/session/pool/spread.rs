@@ -4,11 +4,11 @@
 //! The first of these channels is the one that other publishers use. The limits in flight are
 //! checked here for all of them together, so they do not depend on how many channels there are.
 
-use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::Poll;
 
 use amqp_codec::ShortStr;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 
 use super::{Lease, Pool, SOFT_CHANNEL_LIMIT, StreamId};
 use crate::client::session::lazy::{Opened, Opening};
@@ -45,6 +45,12 @@ impl Pool {
 
             let allowed = loads.into_iter().take(count);
             let least = allowed.min_by_key(|load| load.status.in_flight)?;
+            // A channel that is full of overdue confirms would refuse the message.
+            if least.unsettled() == 0 && least.status.in_flight >= options.max_in_flight {
+                least.channel.discard();
+                continue;
+            }
+
             let wants_another = least.status.in_flight > 0
                 && channels.len() < count
                 && channels.iter().all(Opening::is_done);
@@ -71,8 +77,7 @@ impl Load {
         channel.is_usable().then_some(Load { channel, status })
     }
 
-    /// The publishes without an outcome. One that has timed out counts only for its own channel,
-    /// which is replaced if the confirm never comes.
+    /// The publishes without an outcome. One that has timed out counts only for its own channel.
     fn unsettled(&self) -> u64 {
         self.status
             .last
@@ -91,19 +96,8 @@ fn has_room(loads: &[Load], limits: &ConfirmOptions, size: usize) -> bool {
 
 /// Waits until any of the channels has one more outcome, or has ended.
 async fn next_outcome(loads: &[Load]) {
-    let mut waits = Vec::from_iter(
-        loads
-            .iter()
-            .map(|load| Box::pin(load.channel.outcome_after(load.status.counts))),
-    );
-    poll_fn(|cx| {
-        match waits
-            .iter_mut()
-            .any(|wait| wait.as_mut().poll(cx).is_ready())
-        {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
-        }
-    })
-    .await;
+    let outcomes = loads
+        .iter()
+        .map(|load| load.channel.outcome_after(load.status.counts));
+    FuturesUnordered::from_iter(outcomes).next().await;
 }
