@@ -5,6 +5,7 @@
 use std::fs;
 use std::io::{self, BufRead, BufReader};
 use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
@@ -88,9 +89,15 @@ impl Load {
     /// # Errors
     /// When it fails, or not all `count` messages were acked.
     pub fn run(&self, count: u64) -> Result<Report, Failure> {
-        let mut command = Command::new(&self.program);
-        command.args(self.args(count));
-        Ok(run(&mut command, count)?.0)
+        Ok(run(&mut self.command(count), count..=count)?.0)
+    }
+
+    /// Runs a load that measures only some of its `count` messages.
+    ///
+    /// # Errors
+    /// When it fails, or has measured no message.
+    pub fn run_up_to(&self, count: u64) -> Result<Report, Failure> {
+        Ok(run(&mut self.command(count), 1..=count)?.0)
     }
 
     /// System calls of all its threads, from start to end.
@@ -115,7 +122,7 @@ impl Load {
             }
         };
         command.arg(&self.program).args(self.args(count));
-        run(&mut command, count)?;
+        run(&mut command, count..=count)?;
         let text = fs::read_to_string(&file);
         fs::remove_file(&file)?;
         let text = text?;
@@ -136,9 +143,16 @@ impl Load {
             .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
             .arg(&self.program)
             .args(self.args(count));
-        let (_, output) = run(&mut command, count).map_err(|error| missing(error, "valgrind"))?;
+        let (_, output) =
+            run(&mut command, count..=count).map_err(|error| missing(error, "valgrind"))?;
         let text = String::from_utf8_lossy(&output.stderr);
         collected(&text).ok_or_else(|| format!("callgrind did not count: {text}").into())
+    }
+
+    fn command(&self, count: u64) -> Command {
+        let mut command = Command::new(&self.program);
+        command.args(self.args(count));
+        command
     }
 
     fn args(&self, count: u64) -> impl Iterator<Item = String> {
@@ -219,13 +233,15 @@ fn missing(error: Failure, package: &str) -> Failure {
     }
 }
 
-fn run(command: &mut Command, count: u64) -> Result<(Report, Output), Failure> {
+fn run(command: &mut Command, acked: RangeInclusive<u64>) -> Result<(Report, Output), Failure> {
     let output = command.stdin(Stdio::null()).output()?;
     let report = String::from_utf8_lossy(&output.stdout)
         .lines()
         .find_map(Report::parse);
     match report {
-        Some(report) if output.status.success() && report.acked == count => Ok((report, output)),
+        Some(report) if output.status.success() && acked.contains(&report.acked) => {
+            Ok((report, output))
+        }
         _ => Err(format!(
             "{command:?} ended with {} and reported {report:?}\n{}",
             output.status,

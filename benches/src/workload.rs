@@ -199,6 +199,17 @@ pub struct Latency {
     pub p99_ns: u64,
 }
 
+impl Latency {
+    /// Of these times in nanoseconds, which it sorts. `None` if there are none.
+    pub fn of(times: &mut [u64]) -> Option<Latency> {
+        times.sort_unstable();
+        Some(Latency {
+            p50_ns: *times.get(times.len() / 2)?,
+            p99_ns: *times.get(times.len() * 99 / 100)?,
+        })
+    }
+}
+
 impl Report {
     /// One line of JSON, which [`Report::parse`] reads.
     pub fn to_line(&self) -> String {

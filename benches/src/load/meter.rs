@@ -131,11 +131,7 @@ impl Meter {
         let mut times: Vec<_> = times
             .map(|(begin, end)| end.saturating_sub(begin))
             .collect();
-        times.sort_unstable();
-        report.latency = (!times.is_empty()).then(|| Latency {
-            p50_ns: times[times.len() / 2],
-            p99_ns: times[times.len() * 99 / 100],
-        });
+        report.latency = Latency::of(&mut times);
         Ok(report)
     }
 
@@ -171,13 +167,19 @@ impl Meter {
     }
 
     fn broker_cpu_ns(&self) -> Option<u64> {
-        let file = format!("/proc/{}/stat", self.options.broker_pid?);
-        let ticks = fs::read_to_string(&file).ok().and_then(|stat| ticks(&stat));
-        if ticks.is_none() {
-            self.fail(format!("no processor time in {file}"));
+        let pid = self.options.broker_pid?;
+        let time = process_cpu_ns(pid);
+        if time.is_none() {
+            self.fail(format!("no processor time in /proc/{pid}/stat"));
         }
-        Some(ticks? * TICK_NS)
+        time
     }
+}
+
+/// The processor time that a process has used so far.
+pub(super) fn process_cpu_ns(pid: u32) -> Option<u64> {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    Some(ticks(&stat)? * TICK_NS)
 }
 
 /// The time of a process in user mode and in the kernel: fields 14 and 15. The name before them may have spaces.

@@ -14,6 +14,8 @@ mod options;
 pub mod publisher;
 #[cfg(feature = "service")]
 pub mod publishing;
+#[cfg(feature = "service")]
+pub mod rates;
 pub mod scale;
 pub mod socket;
 mod window;
@@ -77,10 +79,16 @@ where
 fn runtime(options: &Options) -> Result<(Runtime, bool), Failure> {
     #[cfg(feature = "service")]
     if options.service {
-        let subscriber = tracing_subscriber::fmt().with_writer(std::io::stderr);
-        let level = tracing_subscriber::filter::LevelFilter::INFO;
-        subscriber.with_max_level(level).try_init()?;
-        return Ok((Runtime::new()?, !options.spawn));
+        return Ok((service_runtime()?, !options.spawn));
     }
     Ok((Builder::new_current_thread().enable_all().build()?, false))
+}
+
+/// tokio's default runtime, and a subscriber for logs at INFO.
+#[cfg(feature = "service")]
+fn service_runtime() -> Result<Runtime, Failure> {
+    let subscriber = tracing_subscriber::fmt().with_writer(std::io::stderr);
+    let level = tracing_subscriber::filter::LevelFilter::INFO;
+    subscriber.with_max_level(level).try_init()?;
+    Ok(Runtime::new()?)
 }

@@ -72,7 +72,8 @@ impl Brokers {
         Ok((address, args))
     }
 
-    fn rabbitmq(&mut self) -> Result<&Broker, Failure> {
+    /// The node. The first call starts it.
+    pub(super) fn rabbitmq(&mut self) -> Result<&Broker, Failure> {
         let rabbitmq = match self.rabbitmq.take() {
             Some(running) => running,
             None => self.runtime.block_on(async {
@@ -90,7 +91,11 @@ impl Brokers {
         Ok(&self.rabbitmq.insert(rabbitmq).0)
     }
 
-    fn channel(&self) -> Result<&Channel, Failure> {
+    pub(super) fn runtime(&self) -> &Runtime {
+        &self.runtime
+    }
+
+    pub(super) fn channel(&self) -> Result<&Channel, Failure> {
         Ok(&self.rabbitmq.as_ref().ok_or("RabbitMQ is not running")?.2)
     }
 

@@ -270,6 +270,7 @@ mod tests {
             rounds: 6,
             percent: 100,
             only: String::new(),
+            by: Vec::new(),
             beside: None,
             commit: None,
         };

@@ -55,11 +55,15 @@ pub struct Options {
     /// `benches/results`. The pages of a quick look go to `target/bench`.
     #[arg(long)]
     pub results: Option<PathBuf>,
-    /// Of the main benchmark, measure only the works whose names contain this text, for a quick look.
+    /// Of the main benchmark and of `rates`, measure only the works whose names contain this text.
     #[arg(long)]
     pub only: Option<String>,
-    /// In the main benchmark, also measure this other build of `load-client`, such as that of the
-    /// last release. Its figures go to the terminal and the raw data, but not to the pages.
+    /// In `rates`, measure only our defaults and the contestants whose names contain this text.
+    /// It can be given several times.
+    #[arg(long, value_name = "TEXT")]
+    pub by: Vec<String>,
+    /// Also measure this other build of `load-client`, or in `rates` of `rates-client`, such as that
+    /// of the last release. Its figures go to the terminal and the raw data, but not to the pages.
     #[arg(long, value_name = "PROGRAM")]
     pub beside: Option<PathBuf>,
     /// Measure nothing: start the brokers, print how a load reaches them, and wait for a line of input or its end.
@@ -69,7 +73,8 @@ pub struct Options {
 
 impl Options {
     fn pages_directory(&self) -> PathBuf {
-        let is_quick_look = self.percent < 100 || self.rounds < 7 || self.only.is_some();
+        let is_filtered = self.only.is_some() || !self.by.is_empty();
+        let is_quick_look = self.percent < 100 || self.rounds < 7 || is_filtered;
         let usual = if is_quick_look {
             UNTRACKED
         } else {
@@ -86,6 +91,8 @@ impl Options {
 /// A part of the comparison.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Part {
+    /// Messages a second on RabbitMQ behind a round trip: our defaults beside two tuned peers.
+    Rates,
     /// `Client` and five other clients, on a broker that stores nothing and on a classic queue.
     Targets,
     /// The same clients on a quorum queue of RabbitMQ.
@@ -114,6 +121,7 @@ struct Context {
     rounds: usize,
     percent: u64,
     only: String,
+    by: Vec<String>,
     beside: Option<PathBuf>,
     /// As it was when the run began.
     commit: Option<Commit>,
@@ -136,6 +144,7 @@ pub fn run(options: &Options) -> Result<bool, Failure> {
         rounds: options.rounds,
         percent: options.percent,
         only: options.only.clone().unwrap_or_default(),
+        by: options.by.clone(),
         beside: options.beside.clone(),
         commit: Commit::current(),
     };
@@ -146,7 +155,7 @@ pub fn run(options: &Options) -> Result<bool, Failure> {
         [] => &Part::MAIN,
         some => some,
     };
-    if parts.iter().any(|part| !Part::MAIN.contains(part)) {
+    if parts.contains(&Part::Codec) || parts.contains(&Part::Growth) {
         measure::find_valgrind()?;
     }
     let pages = options.pages_directory();
@@ -200,9 +209,13 @@ fn run_part(
         return Ok(None);
     }
     measured.targets = floors.check(part, &context.only, &measured.rows);
-    println!("{}\n", table::floors(&measured.targets));
-    if context.beside.is_some() {
-        println!("{}\n", table::beside(&measured.rows));
+    if part == Part::Rates {
+        println!("{}\n", parts::rates::summary(&measured.rows));
+    } else {
+        println!("{}\n", table::floors(&measured.targets));
+        if context.beside.is_some() {
+            println!("{}\n", table::beside(&measured.rows));
+        }
     }
     let holds: bool = measured.targets.iter().all(|target| target.reached);
     let results = Results::new(part, context, measured)?;

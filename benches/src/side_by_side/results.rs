@@ -156,14 +156,8 @@ impl Row {
     /// Whether it is another project's, in its cheapest program.
     pub(super) fn is_peer(&self) -> bool {
         let is_baseline = self.client == SOCKET || self.client == Coder::Copy.name();
-        let variants = [
-            OUR_LOOP,
-            OUR_BARE_LOOP,
-            BUNNY_KEEPING,
-            BUNNY_FUTURES,
-            OTHER_BUILD,
-        ];
-        let is_variant = variants.contains(&self.client.as_str());
+        let is_variant = self.client.starts_with(OURS)
+            || [BUNNY_KEEPING, BUNNY_FUTURES].contains(&self.client.as_str());
         !self.is_ours() && !is_baseline && !is_variant
     }
 }
@@ -184,6 +178,9 @@ impl Results {
         }
         if !context.only.is_empty() {
             command += &format!(" --only '{}'", context.only);
+        }
+        for text in &context.by {
+            command += &format!(" --by '{text}'");
         }
         Ok(Results {
             command,

@@ -155,7 +155,7 @@ fn works_of<'r>(rows: &'r [Row], client: &str) -> Vec<&'r [Row]> {
     works.collect()
 }
 
-fn row_of<'r>(rows: &'r [Row], client: &str) -> Option<&'r Row> {
+pub(super) fn row_of<'r>(rows: &'r [Row], client: &str) -> Option<&'r Row> {
     rows.iter().find(|row| row.client == client)
 }
 
@@ -199,11 +199,14 @@ const DETAILS: [Column<'static, Row>; 14] = [
     ("p50 µs", |row| spread(row.p50_ns, 1e-3)),
     ("p99 µs", |row| spread(row.p99_ns, 1e-3)),
     ("peak MB", |row| spread(row.peak_memory, 1e-6)),
-    ("rounds not finished", |row| {
-        let first: &String = row.unfinished.first()?;
-        Some(format!("{}: `{first}`", row.unfinished.len()))
-    }),
+    UNFINISHED,
 ];
+
+/// How many rounds a program has not finished, and its first error.
+pub(super) const UNFINISHED: Column<'static, Row> = ("rounds not finished", |row| {
+    let first: &String = row.unfinished.first()?;
+    Some(format!("{}: `{first}`", row.unfinished.len()))
+});
 
 /// A section for each work, with all figures of all programs.
 pub(super) fn details(rows: &[Row]) -> String {

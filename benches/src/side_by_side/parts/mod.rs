@@ -3,6 +3,7 @@
 mod codec;
 mod growth;
 mod matrix;
+pub(super) mod rates;
 mod setting;
 
 use std::net::SocketAddr;
@@ -25,6 +26,7 @@ const NULL_BROKER: &str = "The *null broker* runs on the same machine, answers a
 pub(super) fn run(part: Part, context: &Context) -> Result<Measured, Failure> {
     match part {
         Part::Targets | Part::Live | Part::Tls => matrix::run(part, context),
+        Part::Rates => rates::run(context),
         Part::Codec => codec::run(context),
         Part::Growth => growth::run(context),
     }
