@@ -53,7 +53,7 @@ pub async fn run(run: &'static Run) -> Result<(), Failure> {
         Role::Publisher => {
             let publisher = &match options.channels {
                 1 => client.publisher(),
-                _ => return Err("a `Publisher` has one channel".into()),
+                channels => client.publisher().channels(channels.into()),
             };
             let publish = |_| async move {
                 publisher.publish("", QUEUE, Message::new(body())).await?;

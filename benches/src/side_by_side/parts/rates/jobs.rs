@@ -130,6 +130,7 @@ impl Job {
         let peers = [Library::Bunny, Library::Lapin];
         let mut contestants = vec![Contestant::DEFAULTS];
         if self.role == Role::Publisher {
+            contestants.push(Contestant::SEVERAL_CHANNELS);
             for peer in peers {
                 contestants.push(Contestant(peer, Setting::Defaults));
                 contestants.push(Contestant(peer, Setting::Channels(CHANNELS)));
