@@ -34,6 +34,8 @@ pub(crate) struct Seed {
     pub(crate) frames: Frames,
     pub(crate) verdict: Verdict,
     pub(crate) steps: AtomicUsize,
+    /// The consumers that workers have added to their reserves.
+    pub(crate) reserves: Arc<AtomicUsize>,
 }
 
 impl Seed {
@@ -125,6 +127,7 @@ pub(crate) async fn play(
         frames,
         verdict,
         steps: AtomicUsize::new(0),
+        reserves: Arc::default(),
     });
     let play = async {
         actors(seed.clone(), rng).await;

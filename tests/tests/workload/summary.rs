@@ -21,6 +21,7 @@ pub(crate) struct Summary {
     steps: usize,
     confirmed: usize,
     delivered: usize,
+    reserves: usize,
     shares: Shares,
     set_aside: BTreeMap<Reason, usize>,
     /// The messages that the audit has found in those seeds.
@@ -45,6 +46,7 @@ impl Summary {
                 self.steps += seed.steps.load(Ordering::Relaxed);
                 self.confirmed += seed.ledger.confirmed();
                 self.delivered += seed.ledger.delivered();
+                self.reserves += seed.reserves.load(Ordering::Relaxed);
             }
             Some(Finding::SetAside(reason)) => {
                 *self.set_aside.entry(reason).or_default() += 1;
@@ -96,6 +98,9 @@ impl fmt::Display for Summary {
             self.confirmed,
             self.delivered
         )?;
+        if self.reserves > 0 {
+            write!(f, ", and {} reserves", self.reserves)?;
+        }
         for (reason, seeds) in &self.set_aside {
             let limit = reason.limit(self.shares, self.seeds);
             write!(f, "\n  {seeds} set aside, of at most {limit}: {reason}")?;

@@ -25,11 +25,13 @@ const CONSUME: MethodId = MethodId::BASIC_CONSUME;
 pub(super) fn watch(seed: &Seed, history: Arc<Mutex<History>>) {
     let (frames, verdict) = (seed.frames.clone(), seed.verdict.clone());
     let connections = AtomicUsize::new(0);
+    let reserves = seed.reserves.clone();
     seed.proxy.hook(move || {
         let (history, verdict) = (history.clone(), verdict.clone());
         let mut record = frames.hook(&verdict);
         let mut wire = Wire {
             connection: connections.fetch_add(1, Ordering::Relaxed),
+            reserves: reserves.clone(),
             ..Wire::default()
         };
         Box::new(move |passing, out| {
@@ -57,6 +59,7 @@ struct Wire {
     channels: BTreeMap<u16, Channel>,
     /// The messages that it has carried to their own queues, and their channels.
     published: BTreeMap<Id, u16>,
+    reserves: Arc<AtomicUsize>,
 }
 
 #[derive(Default)]
@@ -184,6 +187,9 @@ impl Wire {
     fn add_reader(&mut self, history: &mut History, channel: u16, consume: &basic::Consume<'_>) {
         if consume.no_ack {
             history.ledger.read_without_acks(consume.queue.to_string());
+        }
+        if consume.arguments.contains_key("x-priority") {
+            self.reserves.fetch_add(1, Ordering::Relaxed);
         }
         let subscription = consume.arguments.get_str(SUBSCRIPTION);
         let readers = &mut self.channels.entry(channel).or_default().readers;

@@ -11,26 +11,46 @@ use tokio::time::sleep;
 use super::service::{Service, until};
 use crate::queues::Kind;
 
+/// A *steady* worker has two handlers and no prefetch. With calls of this length, it has a reserve
+/// before it has handled so many messages.
+const STEADY_CALL: Duration = Duration::from_millis(15);
+const STEADY_QUOTA: usize = 80;
+
 pub(super) async fn run(service: &Arc<Service>, quota: usize, mut rng: Rng) -> Result<(), Error> {
     let name = &service.queue.name;
     let (id, consume) = service.begin(Consume::new(name), &mut rng);
-    let prefetch = service.random_prefetch(&mut rng);
+    let is_steady = service.queue.kind != Kind::Stream && rng.u8(..3) == 0;
+    let prefetch = if is_steady {
+        0
+    } else {
+        service.random_prefetch(&mut rng)
+    };
     let largest_batch = if prefetch == 0 { 30 } else { prefetch };
-    let batch_size = rng.bool().then(|| rng.u16(1..=largest_batch));
+    let batch_size = (!is_steady && rng.bool()).then(|| rng.u16(1..=largest_batch));
     let wait = Duration::from_millis(rng.choice([0, 5, 50]).unwrap());
     let worker = service
         .program
         .client
         .worker(name)
         .consume_options(|_| consume)
-        .concurrency(rng.choice([1, 4, 20]).unwrap())
+        .concurrency(if is_steady {
+            2
+        } else {
+            rng.choice([1, 4, 20]).unwrap()
+        })
         .prefetch(prefetch)
         .retries(3, Duration::from_millis(10));
     let handler = Arc::new(Handler {
         service: service.clone(),
+        is_steady,
         messages: AtomicUsize::new(0),
         rng: Mutex::new(rng),
     });
+    let quota = if is_steady {
+        quota.max(STEADY_QUOTA)
+    } else {
+        quota
+    };
     let stop = async {
         until(|| handler.messages.load(Ordering::Relaxed) >= quota || service.should_leave()).await;
         service.end(id);
@@ -45,6 +65,7 @@ pub(super) async fn run(service: &Arc<Service>, quota: usize, mut rng: Rng) -> R
 
 struct Handler {
     service: Arc<Service>,
+    is_steady: bool,
     /// How many the calls have got.
     messages: AtomicUsize,
     rng: Mutex<Rng>,
@@ -71,11 +92,17 @@ impl Handler {
         let service = &self.service;
         let id = service.receive(delivery)?;
         match rng.u8(..8) {
+            _ if self.is_steady => sleep(STEADY_CALL).await,
             0 => service.program.publish_result().await?,
             1..4 => sleep(Duration::from_millis(2)).await,
             _ => {}
         }
-        match service.random_verdict(&mut rng) {
+        // Each failed delivery ends a reserve.
+        let verdict = match self.is_steady && rng.u8(..10) > 0 {
+            true => Verdict::Ack,
+            false => service.random_verdict(&mut rng),
+        };
+        match verdict {
             // The worker sends the ack.
             Verdict::Ack => service.program.history().remove(&service.queue, id),
             verdict => service.settle(id, delivery, verdict),

@@ -62,10 +62,10 @@ pub(in crate::client::consume) fn next_size(
     work: Work,
     traffic: Traffic,
 ) -> u16 {
-    let time = WINDOW.as_secs_f64() * f64::from(handlers);
-    let possible = work.finished as f64 * time / work.busy.as_secs_f64().max(f64::EPSILON);
+    let time = WINDOW * handlers.into();
+    let possible = u128::from(work.finished) * time.as_nanos() / work.busy.as_nanos().max(1);
     let fitting = MAX_BYTES as u64 / (traffic.bytes / traffic.messages.max(1)).max(1);
-    let earned = fitting.min(possible as u64);
+    let earned = fitting.min(possible.try_into().unwrap_or(u64::MAX));
 
     let prefetch = u64::from(handlers) + u64::from(reserve);
     let larger = earned.min(MAX_MESSAGES.into()) as u16;

@@ -1,4 +1,4 @@
-//! Starts and ends the consumers of a worker's [reserve](reserve).
+//! Starts and ends the consumers of a worker's [`reserve`].
 //!
 //! Each step of growth is one more consumer with a low priority, on a channel of its own. The first
 //! consumer is never replaced for that, because a replacement redelivers messages. A reserve ends
@@ -155,6 +155,10 @@ impl Keeper<'_> {
     async fn give_back(&self) {
         let shared = &self.first.shared;
         let reserve = shared.reserve();
+        if reserve.is_empty() {
+            return;
+        }
+
         tracing::debug!(queue = %OneLine(shared.queue()), "the worker gives its reserve back");
         let may_lose =
             |source: &Arc<Source>| source.situation(self.facts).may_lose_crossing_delivery();
