@@ -187,6 +187,41 @@ async fn an_urgent_message_overtakes_the_reserve_and_ends_it_for_good() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn quick_handlers_use_up_the_reserve_beside_urgent_messages() {
+    let stage = Simulated::new(Quorum).await;
+    stage.fill(0..800);
+    put(&stage.broker, &Message::new("800").priority(9));
+    stage.fill(801..1500);
+    let calls = Seen::default();
+    let noted = calls.clone();
+    let handle = move |job: Arc<Delivery>| {
+        noted.push((number(job.body()), job.redelivered()));
+        async {
+            sleep(10 * MS).await;
+            Ok(())
+        }
+    };
+    let running = Running::start(stage.worker(), handle).await;
+    sleep(3 * SECOND).await;
+    running.stop().await;
+
+    // Later messages, which could be urgent, wait neither for the reserve nor for its requeue.
+    let calls = calls.all();
+    let place = |wanted| {
+        calls
+            .iter()
+            .position(|(number, _)| *number == wanted)
+            .unwrap()
+    };
+    assert!(place(850) < place(790), "{calls:?}");
+    assert!(
+        calls.iter().all(|(_, redelivered)| !redelivered),
+        "{calls:?}"
+    );
+    assert_eq!(calls.len(), 1500);
+}
+
+#[tokio::test(start_paused = true)]
 async fn large_messages_behind_small_ones_go_back_on_arrival() {
     let stage = Simulated::new(Quorum).await;
     let queue = stage.broker.queue("work");
@@ -237,6 +272,51 @@ async fn a_limit_of_the_broker_costs_the_reserve_but_not_the_connection() {
         assert_eq!(client.metrics().reconnects, 0);
         assert!(account.counts().refusals <= 1);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_later_reserve_does_not_count_on_the_channels_of_an_earlier_one() {
+    let account = Account::with_channels(20).await;
+    let client = connect(account.options()).await;
+    let declare = QueueDeclare::new("work").durable().queue_type(Classic);
+    client
+        .declare(Topology::new().queue(declare).passive())
+        .await
+        .unwrap();
+    let queue = account.broker.queue("work");
+    let (running, _) = work(client.worker("work").dead_letter_failures()).await;
+    for (max_channels, consumers) in [(20, 2), (1, 1)] {
+        account.counts().max_channels = max_channels;
+        assert!((0..1500).all(|number| queue.put(number.to_string())));
+        sleep(SECOND).await;
+        assert_eq!(
+            (queue.consumers(), client.metrics().reconnects),
+            (consumers, 0)
+        );
+        sleep(20 * SECOND).await;
+    }
+    running.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_reply_queue_costs_a_server_no_more_replies_than_it_has_handlers() {
+    let stage = Simulated::new(Quorum).await;
+    let refusals = stage.broker.on_publish("work.dead").nack().always();
+    (0..50).for_each(|_| put(&stage.broker, &Message::new("").reply_to("work.dead")));
+    let answer = |_| ready(Ok::<_, HandlerError>(Message::new("")));
+    let server = tokio::spawn(
+        stage
+            .client
+            .server("work")
+            .prefetch(50)
+            .run(answer, pending()),
+    );
+    sleep(35 * SECOND).await;
+    refusals.release();
+    sleep(35 * SECOND).await;
+    let replies = stage.broker.queue("work.dead").ready();
+    assert!((40..=50).contains(&replies), "{replies}");
+    server.abort();
 }
 
 #[tokio::test(start_paused = true)]

@@ -32,7 +32,7 @@ pub(in crate::client::consume) struct Arrival {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::client::consume) struct Turn {
     pub(in crate::client::consume) lane: LaneKey,
-    /// The tag of a message with a priority, which need not be the first in its buffer.
+    /// The tag of a message that overtakes the reserve, which need not be the first in its buffer.
     pub(in crate::client::consume) urgent: Option<u64>,
 }
 
@@ -42,7 +42,7 @@ pub(in crate::client::consume) struct Arrivals {
     lanes_so_far: u64,
     /// The deliveries that the reader may take.
     order: VecDeque<Unread>,
-    /// Those of `order` that have a priority, while there is a reserve.
+    /// Those of `order` that overtake the reserve.
     urgent: VecDeque<(LaneKey, u64)>,
     traffic: Traffic,
 }
@@ -115,7 +115,7 @@ impl Arrivals {
             .iter()
             .filter(|lane| lane.access != Access::None || lane.key == key);
         let unread_bytes: usize = lanes.clone().map(|lane| lane.unread_bytes).sum();
-        let is_urgent = arrival.has_priority && lanes.any(|lane| lane.role == Role::Reserve);
+        let has_reserve = lanes.any(|lane| lane.role == Role::Reserve);
         let Some(lane) = self.lanes.iter_mut().find(|lane| lane.key == key) else {
             return Admission::Buffer;
         };
@@ -138,7 +138,9 @@ impl Arrivals {
                 tag: arrival.tag,
                 size: arrival.size,
             });
-            if is_urgent {
+            // The next urgent message can arrive only once the first consumer has room for it.
+            let makes_room = self.traffic.has_priorities && lane.role == Role::First;
+            if has_reserve && (arrival.has_priority || makes_room) {
                 self.urgent.push_back((key, arrival.tag));
             }
         }
@@ -226,7 +228,7 @@ mod tests {
             };
             assert_eq!(arrivals.arrive(lane, arrival), Admission::Buffer);
         }
-        assert_eq!(read(&mut arrivals, tags), [4, 5, 1, 2, 3, 8]);
+        assert_eq!(read(&mut arrivals, tags), [4, 5, 8, 1, 2, 3]);
 
         assert!(arrivals.take_traffic().has_failures);
         let traffic = arrivals.take_traffic();

@@ -79,6 +79,16 @@ pub(in crate::client::consume) fn next_size(
     }
 }
 
+/// Whether the handlers should finish the `unread` messages of a cancelled reserve after all.
+pub(in crate::client::consume) fn is_worth_using_up(
+    unread: usize,
+    work: Work,
+    traffic: Traffic,
+) -> bool {
+    let is_quick = (1..=4 * work.finished).contains(&(unread as u64));
+    is_quick && traffic.has_priorities && !traffic.has_failures && !traffic.has_overflowed
+}
+
 /// A lasting reason against a reserve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::client) enum Obstacle {

@@ -33,6 +33,9 @@ const ACK_SHARE: u16 = 8;
 /// How long the reserve rests after the broker has refused or ended one of its consumers.
 const REST: Duration = Duration::from_secs(10);
 
+/// The first consumer goes first, and can leave the reserve a small share of the handlers.
+const MAX_WINDOWS_TO_USE_UP: usize = 20;
+
 /// After so many windows in a row in which a reserve was due, the log names its obstacle.
 const WINDOWS_UNTIL_ADVICE: u32 = 240;
 
@@ -59,7 +62,7 @@ impl Keeper<'_> {
         };
         loop {
             let end = Box::pin(self.grow(handlers)).await;
-            Box::pin(self.give_back()).await;
+            Box::pin(self.give_back(handlers)).await;
             if let End::Refused = end {
                 sleep(REST).await;
             }
@@ -152,7 +155,7 @@ impl Keeper<'_> {
 
     /// Cancels at once, but requeues only a window later. By then, other workers with the same
     /// trouble have cancelled their reserves too, so the messages do not pass through all of them.
-    async fn give_back(&self) {
+    async fn give_back(&self, handlers: &Handlers) {
         let shared = &self.first.shared;
         let reserve = shared.reserve();
         if reserve.is_empty() {
@@ -168,8 +171,25 @@ impl Keeper<'_> {
                 cancel::now(source, Cancel::KeepingUnread);
             }
             sleep(WINDOW).await;
+            self.use_up_before_urgent(handlers, &reserve).await;
         }
         requeue(self.client, shared, self.facts).await;
+    }
+
+    /// A queue delivers requeued messages ahead of urgent ones. So quick handlers finish the reserve
+    /// of a queue with priorities, beside the messages of the first consumer.
+    async fn use_up_before_urgent(&self, handlers: &Handlers, reserve: &[Arc<Source>]) {
+        for _ in 0..MAX_WINDOWS_TO_USE_UP {
+            let unread = reserve
+                .iter()
+                .map(|source| source.consumer.unread().count)
+                .sum();
+            let traffic = self.first.shared.take_traffic();
+            if !reserve::is_worth_using_up(unread, handlers.take_work(), traffic) {
+                return;
+            }
+            sleep(WINDOW).await;
+        }
     }
 }
 

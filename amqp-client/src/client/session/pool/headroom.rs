@@ -15,32 +15,29 @@ use crate::client::session::watched::Watched;
 /// So many channels stay free beside a spare one, for a publisher or a declaration.
 const LEFT_FREE: usize = 4;
 
+/// Other programs may take the channels that a trial has found, so its result holds only so long.
+const VALIDITY: Duration = Duration::from_secs(10);
+
 /// How long the client does without spare channels after the broker has refused a trial.
 const REST: Duration = Duration::from_secs(300);
 
 /// How long other callers wait for the end of a trial.
 const TRIAL_WAIT: Duration = Duration::from_secs(1);
 
-/// What the trials have shown.
+/// What the last trial has shown.
 #[derive(Default)]
 pub(in crate::client) struct Headroom {
-    found: Watched<Found>,
+    found: Watched<Option<Found>>,
     wanted: Notify,
     /// Is locked while a trial may hold the broker's last channels.
     pub(in crate::client) trial: tokio::sync::Mutex<()>,
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 struct Found {
-    /// So many channels of the client have been open at one time.
-    channels: usize,
-    refused_at: Option<Instant>,
-}
-
-impl Found {
-    fn is_resting(&self) -> bool {
-        self.refused_at.is_some_and(|at| at.elapsed() < REST)
-    }
+    /// So many channels of the client were open at one time. `None` after a refusal.
+    channels: Option<usize>,
+    at: Instant,
 }
 
 impl Headroom {
@@ -49,7 +46,7 @@ impl Headroom {
     pub(in crate::client) async fn wanted(&self, open: impl Fn() -> usize) -> usize {
         loop {
             self.wanted.notified().await;
-            if !self.has_room(open()) && !self.found.borrow().is_resting() {
+            if !self.has_room(open()) && !self.is_resting() {
                 return open().max(2 * LEFT_FREE);
             }
             self.found.wake();
@@ -58,14 +55,20 @@ impl Headroom {
 
     /// Notes how many channels the client has had during a trial, or `None` after a refusal.
     pub(in crate::client) fn note_trial(&self, channels: Option<usize>) {
-        self.found.replace(Found {
-            channels: channels.unwrap_or(0),
-            refused_at: channels.is_none().then(Instant::now),
-        });
+        let at = Instant::now();
+        self.found.replace(Some(Found { channels, at }));
     }
 
     fn has_room(&self, open: usize) -> bool {
-        open + LEFT_FREE < self.found.borrow().channels
+        let found = *self.found.borrow();
+        found.is_some_and(|found| {
+            found.channels > Some(open + LEFT_FREE) && found.at.elapsed() < VALIDITY
+        })
+    }
+
+    fn is_resting(&self) -> bool {
+        let found = *self.found.borrow();
+        found.is_some_and(|found| found.channels.is_none() && found.at.elapsed() < REST)
     }
 
     /// Keeps a channel that is needed from being the one too many.
@@ -80,9 +83,7 @@ impl Pool {
     /// Whether nothing is known against a [spare channel](Self::spare_channel).
     pub(in crate::client) fn may_spare_channel(&self) -> bool {
         let budget = &self.budget;
-        self.channels_for_speed() > 0
-            && budget.allowed().is_none()
-            && !budget.headroom.found.borrow().is_resting()
+        self.channels_for_speed() > 0 && budget.allowed().is_none() && !budget.headroom.is_resting()
     }
 
     /// Opens a channel unless channels are scarce. Never waits for another channel to close.

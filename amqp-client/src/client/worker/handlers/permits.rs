@@ -37,7 +37,7 @@ impl InProgress {
         Permit(self.clone())
     }
 
-    pub(super) fn count(&self) -> usize {
+    pub(in crate::client) fn count(&self) -> usize {
         self.count.load(Ordering::Acquire)
     }
 
