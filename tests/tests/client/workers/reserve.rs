@@ -160,65 +160,32 @@ async fn some_workers_get_no_reserve_and_say_why_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_urgent_message_overtakes_the_reserve_and_ends_it_for_good() {
+async fn urgent_messages_overtake_the_reserve_and_end_it_for_good() {
     let stage = Simulated::new(Quorum).await;
     let queue = stage.broker.queue("work");
-    stage.fill(0..1000);
+    stage.fill(0..4000);
     let (running, calls) = work(stage.worker()).await;
-    // The broker in memory has no priorities, so the message comes when the queue has just emptied.
-    while queue.ready() > 0 {
-        sleep(MS).await;
+    sleep(700 * MS).await;
+    assert!(queue.unacked() > 200);
+
+    // The later ones wait neither for the cancelled reserve, nor behind its requeued messages.
+    for urgent in 5000..5010 {
+        let before = calls.all().len();
+        put(&stage.broker, &Message::new(urgent.to_string()).priority(9));
+        sleep(100 * MS).await;
+        let place = calls.all().iter().position(|number| *number == urgent);
+        assert!(
+            place.is_some_and(|place| place <= before + 30),
+            "{urgent}: {place:?} after {before}"
+        );
     }
-    put(&stage.broker, &Message::new("5000").priority(9));
-    let before = calls.all().len();
-    assert!(before < 850, "{before}");
-    sleep(SECOND).await;
-    let place = calls
-        .all()
-        .iter()
-        .position(|number| *number == 5000)
-        .unwrap();
-    assert!(place <= before + 20, "{place} after {before}");
+    sleep(5 * SECOND).await;
+    assert_eq!(calls.all().len(), 4010);
 
     stage.fill(0..1000);
-    sleep(SECOND * 2 / 3).await;
+    sleep(700 * MS).await;
     assert_eq!((queue.consumers(), queue.unacked()), (1, 10));
     running.stop().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn quick_handlers_use_up_the_reserve_beside_urgent_messages() {
-    let stage = Simulated::new(Quorum).await;
-    stage.fill(0..800);
-    put(&stage.broker, &Message::new("800").priority(9));
-    stage.fill(801..1500);
-    let calls = Seen::default();
-    let noted = calls.clone();
-    let handle = move |job: Arc<Delivery>| {
-        noted.push((number(job.body()), job.redelivered()));
-        async {
-            sleep(10 * MS).await;
-            Ok(())
-        }
-    };
-    let running = Running::start(stage.worker(), handle).await;
-    sleep(3 * SECOND).await;
-    running.stop().await;
-
-    // Later messages, which could be urgent, wait neither for the reserve nor for its requeue.
-    let calls = calls.all();
-    let place = |wanted| {
-        calls
-            .iter()
-            .position(|(number, _)| *number == wanted)
-            .unwrap()
-    };
-    assert!(place(850) < place(790), "{calls:?}");
-    assert!(
-        calls.iter().all(|(_, redelivered)| !redelivered),
-        "{calls:?}"
-    );
-    assert_eq!(calls.len(), 1500);
 }
 
 #[tokio::test(start_paused = true)]
