@@ -28,6 +28,8 @@ pub(super) struct Acks {
     pub(super) is_listed: bool,
     /// Fewer acks than this are held.
     pub(super) held_below: usize,
+    /// For each of `tags`, the latest known time when it was held. Is empty if none was.
+    held_at: Vec<Instant>,
     /// When the held acks are due.
     due: Option<Instant>,
 }
@@ -55,6 +57,11 @@ impl Acks {
         self.tags.len() < self.held_below
     }
 
+    /// Notes that the last ack is held.
+    pub(super) fn hold(&mut self, now: Instant) {
+        self.held_at.push(now);
+    }
+
     #[inline]
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.due
@@ -67,9 +74,29 @@ impl Acks {
         }
     }
 
+    /// Takes the acks that can wait at the deadline. Those that have overtaken a running call need a
+    /// frame each now, but can be joined soon. If the oldest is one of them, that call is slow.
+    pub(super) fn take_early(&mut self) -> Acks {
+        let is_early = |tag: &u64| *tag >= self.joinable_below;
+        let mut early = Acks {
+            tags: Vec::new(),
+            held_at: Vec::new(),
+            due: None,
+            ..*self
+        };
+        if self.held_at.len() == self.tags.len() && !self.tags.first().is_some_and(is_early) {
+            let acks = self.tags.iter().copied().zip(self.held_at.iter().copied());
+            (early.tags, early.held_at) = acks.filter(|(tag, _)| is_early(tag)).unzip();
+            early.due = early.held_at.first().map(|at| after(*at, HOLD_TIME));
+            self.tags.retain(|tag| !is_early(tag));
+        }
+        early
+    }
+
     /// Removes the acks, and returns methods that settle the same deliveries.
     pub(super) fn drain(&mut self) -> impl Iterator<Item = basic::Ack> {
         self.due = None;
+        self.held_at.clear();
         let limit: u64 = self.joinable_below;
         let joinable = self.tags.iter().copied().filter(|tag| *tag < limit);
         let multiple: bool = joinable.clone().nth(1).is_some();

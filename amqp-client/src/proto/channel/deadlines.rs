@@ -53,7 +53,9 @@ impl<P: PublishData> Channel<P> {
     /// Handles the deadlines up to `now`.
     pub(in crate::proto) fn expire(&mut self, now: Instant, shared: &mut Shared<P>) {
         if self.acks.deadline().is_some_and(|due| due <= now) {
+            let early = self.acks.take_early();
             self.send_acks(shared);
+            self.acks = early;
         }
         // An undo can close the channel, so all overdue requests get their own error first.
         let overdue: Vec<(RequestId, Abandoned)> =

@@ -88,6 +88,26 @@ fn held_acks_wait_for_their_number_their_time_another_frame_or_a_cancel() {
 }
 
 #[test]
+fn a_held_ack_that_has_overtaken_a_call_waits_until_its_own_time() {
+    let (mut session, id, tags) = delivered(7);
+    let millis = Duration::from_millis;
+    session.view(id).hold_acks(100);
+    ack(&mut session, &tags[..2]);
+    session.transmit();
+    session.advance(millis(3));
+    ack(&mut session, &tags[3..5]);
+    session.advance(millis(1));
+    assert_eq!(session.sent(), ["1 basic.ack 2 multiple"]);
+
+    session.advance(millis(2));
+    ack(&mut session, &[tags[2], tags[6]]);
+    session.advance(millis(1));
+    assert_eq!(session.sent(), ["1 basic.ack 5 multiple"]);
+    session.advance(millis(3));
+    assert_eq!(session.sent(), ["1 basic.ack 7"]);
+}
+
+#[test]
 fn joining_can_be_turned_off() {
     let mut session = Session::open_with(options().without_joined_acks(), tune());
     let id = session.channel();
