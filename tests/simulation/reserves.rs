@@ -193,7 +193,7 @@ impl Run {
         let is_after = number >= BEFORE * self.plan.workers;
         match (self.plan.hazard, since) {
             (Hazard::TurnsSlow, _) if is_after => sleep(Duration::from_millis(400)).await,
-            (Hazard::SomeSlow, _) if is_after && number % 100 == 0 => {
+            (Hazard::SomeSlow, _) if is_after && number.is_multiple_of(100) => {
                 sleep(Duration::from_secs(2)).await
             }
             (Hazard::Hang, Some(since)) if worker == 0 => sleep_until(since + PAUSE).await,

@@ -93,13 +93,15 @@ fn a_held_ack_that_has_overtaken_a_call_waits_until_its_own_time() {
     let millis = Duration::from_millis;
     session.view(id).hold_acks(100);
     ack(&mut session, &tags[..2]);
-    session.transmit();
     session.advance(millis(3));
+    // That tells the connection the time.
+    session.transmit();
     ack(&mut session, &tags[3..5]);
     session.advance(millis(1));
     assert_eq!(session.sent(), ["1 basic.ack 2 multiple"]);
 
     session.advance(millis(2));
+    session.transmit();
     ack(&mut session, &[tags[2], tags[6]]);
     session.advance(millis(1));
     assert_eq!(session.sent(), ["1 basic.ack 5 multiple"]);
