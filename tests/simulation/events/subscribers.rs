@@ -26,13 +26,18 @@ struct Plan {
     /// For how long nobody reads `mail`.
     down: Duration,
     pace: Duration,
+    /// Otherwise the prefetch is the concurrency.
+    may_have_reserve: bool,
 }
 
 impl Plan {
     /// The results that are under way at the first nack leave a copy each. After that, a stated
     /// limit allows one a minute.
     fn most_copies(&self) -> usize {
-        let under_way = usize::from(self.concurrency).min(ORDERS);
+        let under_way = match self.may_have_reserve {
+            true => ORDERS,
+            false => usize::from(self.concurrency).min(ORDERS),
+        };
         if self.is_stated {
             return under_way + self.down.as_secs() as usize / 60;
         }
@@ -58,6 +63,7 @@ pub(super) async fn play(stage: Stage) {
         concurrency: random.pick(&[3, 10, 100]),
         down: Duration::from_secs(random.pick(&[0, 20, 200])),
         pace: Duration::from_millis(random.pick(&[30, 100, 400])),
+        may_have_reserve: random.chance(250),
     };
     journal.note(format_args!("{plan:?}"));
 
@@ -98,6 +104,10 @@ pub(super) async fn play(stage: Stage) {
     };
     let work = async {
         let worker = client.worker("orders").concurrency(plan.concurrency);
+        let worker = match plan.may_have_reserve {
+            true => worker,
+            false => worker.prefetch(plan.concurrency),
+        };
         let run = worker.run_with_results(bill, stage.until_empty("orders"));
         run.await.unwrap();
         stage.until_empty("mail").await;
