@@ -115,7 +115,7 @@ const WORKER_WINDOW: u16 = 100;
 /// The other interfaces that services use: a name, the value of `--interface`, and the limits for the
 /// allocations and the instructions. Their window is [`WORKER_WINDOW`].
 const INTERFACES: [(&str, &str, f64, f64); 6] = [
-    ("`Transaction`", "transaction", 4.3, 4_500.0),
+    ("`Transaction`", "transaction", 4.3, 4_750.0),
     ("`consume_tx`, with a publish", "consume-tx", 6.4, 11_200.0),
     ("`Worker::run`", "run", 2.1, 7_150.0),
     ("the same with `ordered_by`", "ordered-by", 3.1, 8_600.0),

@@ -21,7 +21,9 @@ pub async fn run(options: &'static Options, meter: &'static Meter) -> Result<(),
     let connecting = ClientOptions::try_from(options.uri())?.separate_connections();
     let client = Client::connect(connecting).await?;
     let worker = client.worker(options.source());
-    let mut worker = worker.concurrency(options.prefetch()?);
+    let mut worker = worker
+        .concurrency(options.prefetch()?)
+        .prefetch(options.prefetch()?);
     if options.time_limit {
         worker = worker.time_limit(TIME_LIMIT);
     }

@@ -25,7 +25,8 @@ const BATCH_WAIT: Duration = Duration::from_millis(200);
 const FIRST_REQUEST: Duration = Duration::from_millis(200);
 const KEYS: u64 = 1_000;
 
-/// The window is the size of a transaction or a batch, or the concurrency.
+/// The window is the size of a transaction or a batch, or the concurrency and the prefetch. A
+/// reserve would make the counts depend on time.
 ///
 /// # Errors
 /// When anything fails.
@@ -46,10 +47,20 @@ pub async fn run(
     match interface {
         Interface::Transaction => in_transactions(&client, options, meter).await?,
         Interface::ConsumeTx => forward_in_transactions(&client, options, meter).await?,
-        Interface::Run => (worker.concurrency(window).run(handle, meter.ended())).await?,
+        Interface::Run => {
+            (worker
+                .concurrency(window)
+                .prefetch(window)
+                .run(handle, meter.ended()))
+            .await?
+        }
         Interface::OrderedBy => {
             let worker = worker.ordered_by(|order| order.tag().number() % KEYS);
-            (worker.concurrency(window).run(handle, meter.ended())).await?;
+            (worker
+                .concurrency(window)
+                .prefetch(window)
+                .run(handle, meter.ended()))
+            .await?;
         }
         Interface::RunBatches => {
             let handle = move |orders: Vec<Arc<Delivery>>| {
@@ -117,7 +128,9 @@ async fn ask_own_server(
 ) -> Result<(), Failure> {
     let server = client.server(RELAYED_QUEUE);
     let answer = |_| ready(Ok::<_, !>(message(options)));
-    let serving = server.concurrency(options.prefetch()?);
+    let serving = server
+        .concurrency(options.prefetch()?)
+        .prefetch(options.prefetch()?);
     tokio::spawn(serving.run(answer, pending()));
     // The null broker keeps no request for a server that has yet to start.
     let impatient = client.requester().deadline(FIRST_REQUEST);
