@@ -117,7 +117,7 @@ const WORKER_WINDOW: u16 = 100;
 const INTERFACES: [(&str, &str, f64, f64); 6] = [
     ("`Transaction`", "transaction", 4.3, 4_750.0),
     ("`consume_tx`, with a publish", "consume-tx", 6.4, 11_200.0),
-    ("`Worker::run`", "run", 2.1, 7_150.0),
+    ("`Worker::run`", "run", 2.1, 7_400.0),
     ("the same with `ordered_by`", "ordered-by", 3.1, 8_600.0),
     ("`run_batches`", "run-batches", 2.3, 6_150.0),
     (
