@@ -86,19 +86,31 @@ impl Pool {
         self.channels_for_speed() > 0 && budget.allowed().is_none() && !budget.headroom.is_resting()
     }
 
+    /// Whether a spare channel may be opened now. If nothing is known, asks for a trial.
+    pub(super) fn has_spare_channel(&self) -> bool {
+        let headroom = &self.budget.headroom;
+        if !self.may_spare_channel() {
+            return false;
+        }
+        let has_room = headroom.has_room(self.budget.open_channels());
+        if !has_room {
+            headroom.wanted.notify_one();
+        }
+        has_room
+    }
+
     /// Opens a channel unless channels are scarce. Never waits for another channel to close.
     pub(in crate::client) async fn spare_channel(&self) -> Option<Channel> {
         let headroom = &self.budget.headroom;
         loop {
             let changed = headroom.found.changed();
-            if !self.may_spare_channel() {
-                return None;
-            }
-            if headroom.has_room(self.budget.open_channels()) {
+            if self.has_spare_channel() {
                 headroom.wait_for_trial().await;
                 return self.start_channel().ok()?.opened().await.ok();
             }
-            headroom.wanted.notify_one();
+            if !self.may_spare_channel() {
+                return None;
+            }
             changed.await;
         }
     }

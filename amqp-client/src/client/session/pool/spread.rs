@@ -53,20 +53,13 @@ impl Pool {
 
             let wants_another = least.status.in_flight > 0
                 && channels.len() < count
-                && channels.iter().all(Opening::is_done);
-            if wants_another && self.can_spare_channel() {
+                && channels.iter().all(Opening::is_done)
+                && self.publishing_channels() < SOFT_CHANNEL_LIMIT;
+            if wants_another && self.has_spare_channel() {
                 self.add_shared(exchange, options, stream, count);
             }
             return Some(least.channel);
         }
-    }
-
-    /// Whether one more channel for publishing would neither wait, nor take that of another user.
-    fn can_spare_channel(&self) -> bool {
-        self.channels_for_speed() > 0
-            && self.publishing_channels() < SOFT_CHANNEL_LIMIT
-            && !self.budget.is_spent()
-            && !self.waiters().has_any()
     }
 }
 
