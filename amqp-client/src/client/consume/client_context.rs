@@ -13,6 +13,7 @@ use crate::boxed::SyncBoxed;
 use crate::client::broker_errors::{ErrorClass, may_have_caused};
 use crate::client::event::ClientEvent;
 use crate::client::ids::Ids;
+use crate::client::metrics::labels::{Label, SERVER_NAMED};
 use crate::client::metrics::recorder::Recorder;
 use crate::client::options::ClientOptions;
 use crate::client::session::connections::{Connections, FailedCall, Route};
@@ -78,6 +79,19 @@ impl ClientContext {
                 pool.inspect(&self.topology.name(&reading.1)?).await
             };
             self.read_queue(reading, ask).await
+        })
+    }
+
+    /// Returns where the metrics of a queue count.
+    pub(in crate::client) fn label(&self, queue: &ShortStr<'static>) -> Label {
+        self.recorder.queue(|| {
+            // Only the server may give a name with this prefix.
+            let is_server_named = queue.as_bytes().starts_with(b"amq.")
+                || self.topology.server_named(queue).is_some();
+            match is_server_named {
+                true => SERVER_NAMED,
+                false => queue.clone(),
+            }
         })
     }
 

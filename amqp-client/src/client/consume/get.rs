@@ -70,6 +70,7 @@ pub(in crate::client) async fn get(
     let unsaved = needs_copy.then(|| (Unsaved::new(&message, queue), handle.clone()));
     let got = Arc::new(Got {
         queue: queue.clone(),
+        label: client.label(queue),
         broker,
         channel,
         needs_copy,

@@ -11,10 +11,12 @@ use amqp_codec::ShortStr;
 use tokio::sync::watch;
 
 use crate::api::Channel;
+use crate::client::metrics::labels::Label;
 use crate::proto::Behaviour;
 
 pub(super) struct Got {
     pub(super) queue: ShortStr<'static>,
+    pub(super) label: Label,
     pub(super) broker: Behaviour,
     pub(super) channel: Channel,
     /// Whether the queue would drop the message if the application did.

@@ -20,6 +20,7 @@ pub(super) use self::source::{Inlet, Source, Unsaved, counts_returns};
 use super::handlers::Handlers;
 use super::state::{Arrivals, Cause, Event, SubscriptionState, Trigger, Wake, WhoAcks};
 use crate::api::{Consume, Consumer};
+use crate::client::metrics::labels::Label;
 use crate::client::topology::facts::{Fact, QueueFacts};
 use crate::error::{Closed, Error};
 use crate::mutex::Mutex;
@@ -42,6 +43,7 @@ pub(in crate::client) struct SharedState {
     pub(super) acks: WhoAcks,
     /// Is set if a worker leaves its prefetch to the subscription.
     pub(super) handlers: Option<Arc<Handlers>>,
+    pub(super) label: Label,
     /// Is held while a worker requeues messages that the unread ones must not overtake.
     pub(super) requeuing: tokio::sync::Mutex<()>,
     locked: Mutex<Locked>,
@@ -64,6 +66,15 @@ struct Locked {
     reader: Option<Waker>,
 }
 
+impl Locked {
+    /// The limits of all present consumers together.
+    fn prefetch(&self) -> i64 {
+        let sources = self.source.iter().chain(&self.reserve);
+        let limits = sources.map(|source| self.state.running_limit(source.key).deliveries);
+        limits.map(i64::from).sum()
+    }
+}
+
 pub(super) enum Next {
     /// The reader may take one delivery. That counts as held before it leaves the buffer, so the
     /// task finds it in one of the two places.
@@ -83,6 +94,7 @@ impl SharedState {
         consume: Consume,
         acks: WhoAcks,
         handlers: Option<Arc<Handlers>>,
+        label: Label,
     ) -> Arc<Self> {
         let locked = Locked {
             state: SubscriptionState::new(consume.prefetch, acks),
@@ -97,6 +109,7 @@ impl SharedState {
             consume,
             acks,
             handlers,
+            label,
             requeuing: tokio::sync::Mutex::default(),
             locked: Mutex::new(locked),
             changed: Notify::new(),
@@ -174,7 +187,8 @@ impl SharedState {
             return Next::Interrupted(interruption);
         }
 
-        let (mut source, mut urgent) = (source.as_ref(), None);
+        let mut source = source.as_ref();
+        let mut urgent = None;
         if !reserve.is_empty()
             && let Some(turn) = arrivals.next()
         {
@@ -207,7 +221,12 @@ impl SharedState {
     /// Makes a change, and then wakes everybody.
     #[cfg_attr(amqp_pauses, track_caller)]
     fn change<T>(&self, change: impl FnOnce(&mut Locked) -> T) -> T {
-        let result = change(&mut self.locked.lock());
+        let mut locked = self.locked.lock();
+        let before = locked.prefetch();
+        let result = change(&mut locked);
+        self.label.add_prefetch(locked.prefetch() - before);
+        drop(locked);
+
         self.wake(Wake::Everybody);
         result
     }

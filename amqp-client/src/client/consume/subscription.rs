@@ -130,7 +130,8 @@ impl Subscription {
             };
             // Registers the subscription first. Otherwise, dropping another subscription to the same auto-delete queue
             // could remove the queue from the topology that the client restores.
-            let shared = SharedState::new(consume, acks, handlers);
+            let label = client.label(&consume.method.queue);
+            let shared = SharedState::new(consume, acks, handlers, label);
             client.subscriptions.add(&shared);
             let subscription = Subscription {
                 _handle: handle.clone(),

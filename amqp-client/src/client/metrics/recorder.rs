@@ -1,26 +1,33 @@
 //! Collects the metrics of a client.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
+use amqp_codec::ShortStr;
 use tokio::time::Instant;
 
-use super::ages::{Ages, BucketKey};
-#[cfg(feature = "metrics")]
+use super::ages::BucketKey;
 use super::facade::Facade;
+use super::labels::{Label, Labels, Series};
 use super::snapshot::{Failure, Metrics, PublishEnding};
+use super::tally::{Reading, Subject, Tally};
 use crate::mutex::Mutex;
 
 pub(in crate::client) struct Recorder {
     state: Mutex<State>,
-    #[cfg(feature = "metrics")]
-    facade: Facade,
+    /// Is set if the `metrics` crate has a recorder.
+    export: Option<Box<Export>>,
+}
+
+struct Export {
+    client: Facade,
+    queues: Labels,
+    exchanges: Labels,
 }
 
 struct State {
-    metrics: Metrics,
-    publishes: Ages,
-    calls: Ages,
+    tally: Tally,
     recent: RecentLatencies,
     blocked_since: Option<Instant>,
     /// The last time in which one publish after the other has ended without an answer.
@@ -57,40 +64,52 @@ impl Recorder {
             current: Latencies::default(),
             previous: Latencies::default(),
         };
+        let export = Facade::if_recorded().map(|client| Export {
+            client,
+            queues: Labels::new(Subject::Queue),
+            exchanges: Labels::new(Subject::Exchange),
+        });
         Recorder {
             state: Mutex::new(State {
-                metrics: Metrics::default(),
-                publishes: Ages::default(),
-                calls: Ages::default(),
+                tally: Tally::default(),
                 recent,
                 blocked_since: None,
                 unanswered: None,
             }),
-            #[cfg(feature = "metrics")]
-            facade: Facade::new(),
+            export: export.map(Box::new),
         }
     }
 
-    /// Returns the current metrics. With the `metrics` feature, also reports them to the `metrics` crate.
+    /// Returns the current metrics, and reports them to the `metrics` crate.
     pub(in crate::client) fn metrics(&self) -> Metrics {
         let read = || self.state.lock().read();
-        #[cfg(feature = "metrics")]
-        let read = || self.facade.update(read);
-        read()
+        if let Some(export) = &self.export {
+            export.client.update(read);
+            export.queues.report();
+            export.exchanges.report();
+        }
+        read().metrics
     }
 
     /// Reports the counters and gauges to the `metrics` crate every five seconds, which is cheaper than at each change.
-    #[cfg(feature = "metrics")]
     pub(in crate::client) async fn report_regularly(&self) {
-        loop {
+        while self.export.is_some() {
             tokio::time::sleep(Duration::from_secs(5)).await;
             self.metrics();
         }
+        std::future::pending().await
     }
 
-    #[cfg(not(feature = "metrics"))]
-    pub(in crate::client) async fn report_regularly(&self) {
-        std::future::pending().await
+    /// `name` is called only if there is a recorder.
+    pub(in crate::client) fn queue(&self, name: impl FnOnce() -> ShortStr<'static>) -> Label {
+        let export = self.export.as_ref();
+        Label(export.map(|export| export.queues.get(&name())))
+    }
+
+    #[inline]
+    fn exchange(&self, name: &ShortStr<'static>) -> Label {
+        let export = self.export.as_ref();
+        Label(export.map(|export| export.exchanges.get(name)))
     }
 
     /// Returns the mean confirm latency of the last ten to twenty seconds, or `None` if no publish was confirmed in
@@ -109,87 +128,101 @@ impl Recorder {
 
     /// Counts a new publish as in flight until it [ends](Publishing::end).
     #[inline]
-    pub(in crate::client) fn publish(&self, bytes: usize, began: Instant) -> Publishing<'_> {
+    pub(in crate::client) fn publish(
+        &self,
+        exchange: &ShortStr<'static>,
+        bytes: usize,
+        began: Instant,
+    ) -> Publishing<'_> {
         let bytes = bytes as u64;
-        let mut state = self.state.lock();
-        state.metrics.in_flight += 1;
-        state.metrics.in_flight_bytes += bytes;
-        let bucket = state.publishes.add(began);
+        let labelled = self.exchange(exchange).0.map(|series| {
+            let bucket = series.tally.lock().begin_publish(bytes, began);
+            (series, bucket)
+        });
         Publishing {
             recorder: self,
             began,
-            bucket,
+            bucket: self.state.lock().tally.begin_publish(bytes, began),
+            labelled,
             bytes,
             has_ended: false,
         }
     }
 
     /// Counts a call of a handler as running, until the result is dropped.
-    pub(in crate::client) fn call(&self) -> RunningCall<'_> {
+    pub(in crate::client) fn call<'c>(&'c self, queue: &'c Label) -> RunningCall<'c> {
         let began = Instant::now();
+        let series = queue.0.as_deref();
         RunningCall {
             recorder: self,
-            bucket: self.state.lock().calls.add(began),
+            bucket: self.state.lock().tally.begin_call(began),
+            labelled: series.map(|series| (series, series.tally.lock().begin_call(began))),
         }
     }
 
-    pub(in crate::client) fn message_retried(&self) {
-        self.state.lock().metrics.retried += 1;
+    /// Makes a change for the client, and for the label.
+    #[inline]
+    fn count(&self, label: &Label, change: impl Fn(&mut Metrics)) {
+        change(&mut self.state.lock().tally.counts.metrics);
+        if let Some(series) = &label.0 {
+            change(&mut series.tally.lock().counts.metrics);
+        }
     }
 
-    pub(in crate::client) fn message_parked(&self) {
-        self.state.lock().metrics.parked += 1;
+    pub(in crate::client) fn message_retried(&self, queue: &Label) {
+        self.count(queue, |metrics| metrics.retried += 1);
     }
 
-    pub(in crate::client) fn message_rejected(&self) {
-        self.state.lock().metrics.rejected += 1;
+    pub(in crate::client) fn message_parked(&self, queue: &Label) {
+        self.count(queue, |metrics| metrics.parked += 1);
     }
 
-    pub(in crate::client) fn retry(&self) {
-        self.state.lock().metrics.retries += 1;
+    pub(in crate::client) fn message_rejected(&self, queue: &Label) {
+        self.count(queue, |metrics| metrics.rejected += 1);
+    }
+
+    pub(in crate::client) fn retry(&self, exchange: &ShortStr<'static>) {
+        self.count(&self.exchange(exchange), |metrics| metrics.retries += 1);
     }
 
     pub(in crate::client) fn reconnected(&self) {
-        self.state.lock().metrics.reconnects += 1;
+        self.count(&Label::default(), |metrics| metrics.reconnects += 1);
     }
 
-    pub(in crate::client) fn duplicate(&self) {
-        self.state.lock().metrics.duplicates += 1;
+    pub(in crate::client) fn duplicate(&self, queue: &Label) {
+        self.count(queue, |metrics| metrics.duplicates += 1);
     }
 
     /// Counts a delivery that is passed to the application.
-    pub(in crate::client) fn deliver(&self, redelivered: bool, needs_ack: bool) {
-        let metrics = &mut self.state.lock().metrics;
-        metrics.delivered += 1;
-        metrics.redelivered += u64::from(redelivered);
-        metrics.unacked += u64::from(needs_ack);
+    pub(in crate::client) fn deliver(&self, queue: &Label, redelivered: bool, needs_ack: bool) {
+        self.count(queue, |metrics| {
+            metrics.delivered += 1;
+            metrics.redelivered += u64::from(redelivered);
+            metrics.unacked += u64::from(needs_ack);
+        });
     }
 
     /// Records that the application has settled a delivery, and how long that took.
-    #[cfg_attr(not(feature = "metrics"), expect(unused_variables))]
-    pub(in crate::client) fn settle(&self, processing: Duration, failure: Option<Failure>) {
-        let mut state = self.state.lock();
-        state.metrics.unacked -= 1;
-        state.metrics.processing.record(processing);
-        drop(state);
-        #[cfg(feature = "metrics")]
-        self.facade.record_processing(processing, failure);
-    }
-
-    /// Records that the application has dropped a delivery without settling it.
-    #[cfg_attr(not(feature = "metrics"), expect(unused_variables))]
-    pub(in crate::client) fn abandon(&self, processing: Duration, failure: Failure) {
-        #[cfg(feature = "metrics")]
-        self.facade.record_processing(processing, Some(failure));
+    pub(in crate::client) fn settle(
+        &self,
+        queue: &Label,
+        time: Duration,
+        failure: Option<Failure>,
+    ) {
+        self.count(queue, |metrics| {
+            metrics.unacked -= 1;
+            metrics.processing.record(time);
+        });
+        queue.record_processing(time, failure);
     }
 
     /// Records that the broker has taken back deliveries that the application has dropped.
-    pub(in crate::client) fn taken_back(&self, deliveries: u64) {
-        self.state.lock().metrics.unacked -= deliveries;
+    pub(in crate::client) fn taken_back(&self, queue: &Label, deliveries: u64) {
+        self.count(queue, |metrics| metrics.unacked -= deliveries);
     }
 
     pub(in crate::client) fn loss(&self) {
-        self.state.lock().metrics.losses += 1;
+        self.count(&Label::default(), |metrics| metrics.losses += 1);
     }
 
     /// Measures the time during which a connection is blocked.
@@ -198,7 +231,7 @@ impl Recorder {
         match (is_blocked, state.blocked_since) {
             (true, None) => state.blocked_since = Some(Instant::now()),
             (false, Some(since)) => {
-                state.metrics.blocked += since.elapsed();
+                state.tally.counts.metrics.blocked += since.elapsed();
                 state.blocked_since = None;
             }
             _ => {}
@@ -223,7 +256,6 @@ impl RecentLatencies {
 
 /// Reports the metrics a final time, because publishes may complete and deliveries may be settled after the client has
 /// closed.
-#[cfg(feature = "metrics")]
 impl Drop for Recorder {
     fn drop(&mut self) {
         self.metrics();
@@ -232,19 +264,16 @@ impl Drop for Recorder {
 
 impl State {
     /// Returns a snapshot of the metrics.
-    fn read(&self) -> Metrics {
-        let mut metrics = self.metrics.clone();
-        let now = Instant::now();
-        metrics.oldest_in_flight = self.publishes.oldest(now);
-        metrics.oldest_call = self.calls.oldest(now);
+    fn read(&self) -> Reading {
+        let mut reading = self.tally.read(Instant::now());
         let blocked = self.blocked_since.map(|at| at.elapsed());
-        metrics.blocked += blocked.unwrap_or_default();
-        metrics
+        reading.metrics.blocked += blocked.unwrap_or_default();
+        reading
     }
 
     #[inline]
     fn record_confirm(&mut self, began: Instant, latency: Duration) {
-        self.metrics.confirm_latency.record(latency);
+        self.tally.counts.metrics.confirm_latency.record(latency);
         self.recent.rotate(began + latency);
         self.recent.current.sum += latency;
         self.recent.current.count += 1;
@@ -265,24 +294,20 @@ impl State {
             self.unanswered = Some(self.waiting_since(began)..began + time);
         }
     }
-
-    /// Stops counting a publish as in flight.
-    #[inline]
-    fn remove_in_flight(&mut self, bucket: BucketKey, bytes: u64) {
-        self.metrics.in_flight -= 1;
-        self.metrics.in_flight_bytes -= bytes;
-        self.publishes.remove(bucket);
-    }
 }
 
 pub(in crate::client) struct RunningCall<'c> {
     recorder: &'c Recorder,
     bucket: BucketKey,
+    labelled: Option<(&'c Series, BucketKey)>,
 }
 
 impl Drop for RunningCall<'_> {
     fn drop(&mut self) {
-        self.recorder.state.lock().calls.remove(self.bucket);
+        self.recorder.state.lock().tally.end_call(self.bucket);
+        if let Some((series, bucket)) = self.labelled {
+            series.tally.lock().end_call(bucket);
+        }
     }
 }
 
@@ -291,6 +316,7 @@ pub(in crate::client) struct Publishing<'c> {
     recorder: &'c Recorder,
     began: Instant,
     bucket: BucketKey,
+    labelled: Option<(Arc<Series>, BucketKey)>,
     bytes: u64,
     has_ended: bool,
 }
@@ -315,8 +341,11 @@ impl Publishing<'_> {
     /// Ends an attempt without counting an outcome, because another attempt follows.
     pub(in crate::client) fn withdraw(&mut self) {
         if !std::mem::replace(&mut self.has_ended, true) {
+            if let Some((series, bucket)) = &self.labelled {
+                series.tally.lock().end_publish(self.bytes, *bucket);
+            }
             let mut state = self.recorder.state.lock();
-            state.remove_in_flight(self.bucket, self.bytes);
+            state.tally.end_publish(self.bytes, self.bucket);
         }
     }
 
@@ -327,8 +356,8 @@ impl Publishing<'_> {
             return;
         }
         let mut state = self.recorder.state.lock();
-        state.remove_in_flight(self.bucket, self.bytes);
-        *state.metrics.published.of(ending) += 1;
+        state.tally.end_publish(self.bytes, self.bucket);
+        *state.tally.counts.metrics.published.of(ending) += 1;
         match ending {
             PublishEnding::Confirmed => state.record_confirm(self.began, time),
             PublishEnding::Unknown | PublishEnding::NotSent | PublishEnding::Abandoned => {
@@ -341,7 +370,9 @@ impl Publishing<'_> {
             | PublishEnding::Refused => {}
         }
         drop(state);
-        #[cfg(feature = "metrics")]
-        self.recorder.facade.record_publish(ending, time);
+
+        if let Some((series, bucket)) = &self.labelled {
+            series.end_publish(self.bytes, *bucket, ending, time);
+        }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 /// was created. Returned by [`Client::metrics`](crate::client::Client::metrics).
 ///
 /// With the `metrics` feature, the client also reports these numbers to the recorder of the `metrics` crate. Install
-/// the recorder before you create the client. Histogram samples and failures are reported immediately. The other
+/// its global recorder before you create the client. Histogram samples and failures are reported immediately. The other
 /// counters and the gauges are reported every five seconds, at each call of `Client::metrics`, and when the client
 /// closes.
 ///
@@ -18,9 +18,23 @@ use std::time::Duration;
 /// - For `messaging.process.duration`, it is `error`, `panic` or `timeout` if a handler failed.
 ///   Otherwise it is `rejected` or `requeued`, or `abandoned` if the delivery was dropped.
 ///
-/// There is no label for the destination, which can have any number of values, or for the server,
-/// which changes with a reconnect. Each counter and gauge is the sum over all clients of the
-/// process, even the ages in `amqp_client.in_flight.oldest` and `amqp_client.oldest_call`.
+/// The label `messaging.destination.name` is the queue in the metrics of consuming, and the exchange
+/// in those of publishing. Only `reconnects`, `losses` and `blocked` lack it. Its series begin with
+/// the first subscription to that queue, or the first publish to that exchange. These values are
+/// no names:
+///
+/// | value | stands for |
+/// |---|---|
+/// | `amq.default` | the default exchange |
+/// | `(anonymous)` | all server-named queues |
+/// | `(other)` | all queues, or all exchanges, after the first hundred of the process |
+///
+/// Two gauges exist only in that crate. `amqp_client.running_calls` counts the calls of handlers.
+/// `amqp_client.prefetch` adds up the present limits of a queue's consumers, with a worker's reserve.
+/// A consumer without a limit counts as 0.
+///
+/// There is no label for the routing key or the server. Each counter and gauge is the sum over all
+/// clients of the process, even the ages in `amqp_client.in_flight.oldest` and `amqp_client.oldest_call`.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Metrics {

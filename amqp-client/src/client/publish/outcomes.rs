@@ -34,7 +34,11 @@ impl<'c> PublishRecord<'c> {
     #[inline]
     pub(super) fn since(recorder: &'c Recorder, publication: &Publication, began: Instant) -> Self {
         PublishRecord {
-            metrics_guard: recorder.publish(publication.message.body().len(), began),
+            metrics_guard: recorder.publish(
+                &publication.exchange,
+                publication.message.body().len(),
+                began,
+            ),
             copy: match tracing::level_enabled!(Level::DEBUG) {
                 true => copy(publication),
                 false => None,

@@ -112,6 +112,6 @@ impl SharedState {
     /// Gives up the consumers of the reserve, and returns them.
     pub(in crate::client::consume) fn take_reserve(&self) -> Vec<Arc<Source>> {
         self.dismiss_reserve();
-        std::mem::take(&mut self.locked.lock().reserve)
+        self.change(|locked| std::mem::take(&mut locked.reserve))
     }
 }

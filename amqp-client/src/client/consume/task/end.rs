@@ -338,7 +338,7 @@ async fn close(client: &ClientContext, source: &Source, facts: QueueFacts) {
         }
     }
     let abandoned = source.channel_closed();
-    client.recorder.taken_back(abandoned);
+    client.recorder.taken_back(&source.shared.label, abandoned);
     source.drained().await;
     // A worker has the only copy of a message that the end of the channel took over its limit.
     give_back::save_waiting(client, source, &limit).await;

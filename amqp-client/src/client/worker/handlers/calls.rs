@@ -12,6 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::error::Failed;
 use crate::client::consume::delivery::Delivery;
 use crate::client::consume::reader::yield_for_heartbeats;
+use crate::client::metrics::labels::Label;
 use crate::client::metrics::recorder::Recorder;
 use crate::client::user_code;
 
@@ -21,15 +22,21 @@ const FIRST_STANDSTILL: Duration = Duration::from_secs(120);
 pub(in crate::client) struct Calls {
     time_limit: Option<Duration>,
     recorder: Arc<Recorder>,
+    queue: Label,
     begun: AtomicU64,
     ended: AtomicU64,
 }
 
 impl Calls {
-    pub(super) fn new(time_limit: Option<Duration>, recorder: Arc<Recorder>) -> Arc<Self> {
+    pub(super) fn new(
+        time_limit: Option<Duration>,
+        recorder: Arc<Recorder>,
+        queue: Label,
+    ) -> Arc<Self> {
         Arc::new(Calls {
             time_limit,
             recorder,
+            queue,
             begun: AtomicU64::new(0),
             ended: AtomicU64::new(0),
         })
@@ -71,7 +78,7 @@ impl Calls {
             result.map_err(|error| Failed::error(&error))
         };
 
-        let _running = self.recorder.call();
+        let _running = self.recorder.call(&self.queue);
         self.begun.fetch_add(1, Ordering::Relaxed);
         let result = user_code::catch(pin!(call)).await;
         self.ended.fetch_add(1, Ordering::Relaxed);

@@ -45,7 +45,8 @@ impl Handling {
     }
 
     pub(in crate::client) fn calls(&self, client: &WorkerState) -> Arc<Calls> {
-        Calls::new(self.time_limit, client.consume.recorder.clone())
+        let label = client.consume.label(&self.consume.method.queue);
+        Calls::new(self.time_limit, client.consume.recorder.clone(), label)
     }
 
     /// Lets the prefetch follow the work, unless the program has set one.

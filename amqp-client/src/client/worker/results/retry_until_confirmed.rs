@@ -154,7 +154,11 @@ impl Attempts<'_> {
             return Attempt::Skipped;
         }
 
-        self.failures.client.consume.recorder.retry();
+        self.failures
+            .client
+            .consume
+            .recorder
+            .retry(&result.exchange);
         self.publish(result, place, backoff).await
     }
 

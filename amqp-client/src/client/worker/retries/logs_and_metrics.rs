@@ -48,7 +48,9 @@ impl Reports {
         let whereabouts = match outcome {
             Outcome::Parked => return self.parked(delivery, attempt, error),
             Outcome::Retried(after) => {
-                self.client.recorder.message_retried();
+                self.client
+                    .recorder
+                    .message_retried(&self.client.label(&self.queue));
                 delay = Some(debug(after));
                 "will be retried"
             }
@@ -72,7 +74,9 @@ impl Reports {
     }
 
     fn parked(&self, delivery: &Delivery, attempt: u32, error: &str) {
-        self.client.recorder.message_parked();
+        self.client
+            .recorder
+            .message_parked(&self.client.label(&self.queue));
         self.client.options.report(ClientEvent::MessageParked {
             queue: self.queue.clone(),
             message_id: delivery.message_id().map(ShortStr::into_owned),
