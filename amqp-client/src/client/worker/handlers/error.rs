@@ -13,6 +13,9 @@ type BoxError = Box<dyn Error + Send + Sync>;
 /// In characters.
 const LONGEST_EXCERPT: usize = 1000;
 
+/// The documented bound of [`HandlerError::unavailable_for`].
+const LONGEST_PAUSE: Duration = Duration::from_secs(600);
+
 /// An error of a [`Worker`](crate::client::Worker)'s handler that says whether a retry can help.
 ///
 /// `?` converts any error or text into one that is retried. The worker recognises one that is
@@ -31,7 +34,8 @@ pub(in crate::client) enum Blame {
     /// A retry may help.
     Unknown,
     Message,
-    Outage,
+    /// With the least pause before the next call.
+    Outage(Duration),
 }
 
 impl HandlerError {
@@ -79,9 +83,18 @@ impl HandlerError {
     /// long outage can drop one message after another, which the client
     /// [reports](crate::client::ClientEvent::MessagesLost).
     pub fn unavailable(error: impl Into<BoxError>) -> Self {
+        HandlerError::unavailable_for(Duration::ZERO, error)
+    }
+
+    /// Like [`unavailable`](Self::unavailable), but the worker begins no call before `pause` is
+    /// over, as the HTTP header `Retry-After` asks. A pause of over ten minutes is cut to that.
+    ///
+    /// If several calls name a pause, the one that ends last holds. A stop ends it at once, and the
+    /// next worker knows nothing of it.
+    pub fn unavailable_for(pause: Duration, error: impl Into<BoxError>) -> Self {
         HandlerError {
             error: error.into(),
-            blame: Blame::Outage,
+            blame: Blame::Outage(pause.min(LONGEST_PAUSE)),
         }
     }
 
@@ -90,9 +103,10 @@ impl HandlerError {
         self.blame == Blame::Message
     }
 
-    /// Whether the error was made by [`unavailable`](Self::unavailable).
+    /// Whether the error was made by [`unavailable`](Self::unavailable) or
+    /// [`unavailable_for`](Self::unavailable_for).
     pub fn is_unavailable(&self) -> bool {
-        self.blame == Blame::Outage
+        matches!(self.blame, Blame::Outage(_))
     }
 }
 
@@ -149,6 +163,12 @@ impl Failed {
     pub(super) fn timeout(limit: Duration) -> Self {
         let text: String = format!("the handler took longer than {limit:?}");
         Failed::plain(Failure::Timeout, text)
+    }
+
+    /// For a message that has waited for the rate limit, and that no later worker would get.
+    pub(super) fn not_begun() -> Self {
+        let text = "the worker has stopped before its rate limit allowed the call";
+        Failed::plain(Failure::Abandoned, text.to_owned())
     }
 
     /// For a result of the handler that cannot be published.

@@ -6,6 +6,7 @@ pub(in crate::client) mod error;
 pub(super) mod key_order;
 pub(super) mod outage;
 pub(in crate::client) mod permits;
+pub(super) mod rate_limit;
 pub(in crate::client) mod stop;
 pub(in crate::client) mod task_pool;
 pub(in crate::client) mod waiting_retries;

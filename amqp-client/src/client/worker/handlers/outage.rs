@@ -1,4 +1,5 @@
-//! Holds a worker's calls back while its handler says that something it needs is unavailable.
+//! Holds a worker's calls back while its handler says that something it needs is unavailable. Each
+//! call also waits for the [rate limit](super::rate_limit) here, because an outage can begin meanwhile.
 //!
 //! ```text
 //!            a call returns `unavailable`
@@ -25,6 +26,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::error::{Blame, Failed, excerpt};
+use super::rate_limit::{Admission, RateLimit};
 use super::stop::StopSignal;
 use crate::client::backoff::Backoff;
 use crate::client::consume::control::{Control, FailedSave};
@@ -44,6 +46,7 @@ pub(in crate::client) struct Outage {
     queue: String,
     problems: Arc<Problems>,
     stop: Arc<StopSignal>,
+    rate_limit: Option<RateLimit>,
     ongoing: Mutex<Option<Ongoing>>,
     has_begun: Notify,
     /// Is held by the probe. The other calls wait for it in their order.
@@ -54,10 +57,19 @@ struct Ongoing {
     since: Instant,
     backoff: Backoff,
     next: NextProbe,
+    /// The end of the pauses that the handler has asked for.
+    paused_until: Instant,
     problem: Problem,
     /// The id of the message that the log has named last.
     named_id: Option<ShortStr<'static>>,
     has_reported_loss: bool,
+}
+
+impl Ongoing {
+    fn pause(&mut self, pause: Duration) {
+        self.paused_until = self.paused_until.max(Instant::now() + pause);
+        self.next.due = self.next.due.max(self.paused_until);
+    }
 }
 
 /// Names a call in the log, because its message may be the true cause of the outage.
@@ -90,7 +102,7 @@ pub(in crate::client) enum Called<T> {
     AfterOutage(Result<T, Failed>),
     /// The messages are settled, or the broker has taken them back.
     Gone,
-    /// The worker has stopped during an outage with this error.
+    /// The worker has stopped during an outage with this error, or before the rate allowed the call.
     Stopped(Failed),
 }
 
@@ -99,11 +111,13 @@ impl Outage {
         queue: String,
         problems: Arc<Problems>,
         stop: Arc<StopSignal>,
+        rate_limit: Option<RateLimit>,
     ) -> Self {
         Outage {
             queue,
             problems,
             stop,
+            rate_limit,
             ongoing: Mutex::new(None),
             has_begun: Notify::new(),
             turn: tokio::sync::Mutex::new(()),
@@ -116,6 +130,11 @@ impl Outage {
         messages: &[impl AsRef<Delivery>],
         call: impl Fn() -> F,
     ) -> Called<T> {
+        if self.rate_limit.is_some()
+            && let Err(called) = Box::pin(self.wait_for_rate(messages)).await
+        {
+            return called;
+        }
         if self.ongoing.lock().is_none()
             && let Some(result) = self.unless_unavailable(messages, call().await)
         {
@@ -123,6 +142,21 @@ impl Outage {
         }
         // The box keeps the task of each message small.
         Box::pin(self.wait_out(messages, call)).await
+    }
+
+    /// Fails if the call is not to be made.
+    async fn wait_for_rate<T>(&self, messages: &[impl AsRef<Delivery>]) -> Result<(), Called<T>> {
+        let Some(limit) = &self.rate_limit else {
+            return Ok(());
+        };
+        match limit
+            .admit(&self.stop, || is_any_outstanding(messages))
+            .await
+        {
+            Admission::Granted => Ok(()),
+            Admission::Unneeded => Err(Called::Gone),
+            Admission::Stopped => Err(Called::Stopped(Failed::not_begun())),
+        }
     }
 
     async fn wait_out<T, F: Future<Output = Result<T, Failed>>>(
@@ -154,11 +188,7 @@ impl Outage {
         call: impl Fn() -> F,
         failed_save: &mut Option<FailedSave<'_>>,
     ) -> Called<T> {
-        let can_probe = || {
-            messages
-                .iter()
-                .any(|message| message.as_ref().is_outstanding())
-        };
+        let can_probe = || is_any_outstanding(messages);
         loop {
             let turn = self.turn.lock().await;
             while let Some(NextProbe { due, last_failure }) = self.next_probe() {
@@ -177,9 +207,21 @@ impl Outage {
                 if !can_probe() {
                     return Called::Gone;
                 }
+                if let Err(called) = self.wait_for_rate(messages).await {
+                    return called;
+                }
+                // A call from before the outage may have asked for a longer pause.
+                if self.is_paused() {
+                    continue;
+                }
                 match call().await {
-                    Err(failed) if failed.blame == Blame::Outage => {
-                        self.prolong(failed, CallName::of(messages));
+                    Err(
+                        failed @ Failed {
+                            blame: Blame::Outage(pause),
+                            ..
+                        },
+                    ) => {
+                        self.prolong(failed, pause, CallName::of(messages));
                         if let Some(save) = failed_save.take() {
                             *failed_save = save.repeat().await;
                         }
@@ -188,6 +230,7 @@ impl Outage {
                     Err(failed) if matches!(failed.kind, Failure::Timeout) => {
                         return Called::AfterOutage(Err(failed));
                     }
+                    result if self.is_paused() => return Called::AfterOutage(result),
                     result => {
                         self.end("the handler is available again, so the worker goes on");
                         return Called::AfterOutage(result);
@@ -199,10 +242,22 @@ impl Outage {
             if !can_probe() {
                 return Called::Gone;
             }
-            if let Some(result) = self.unless_unavailable(messages, call().await) {
+            if let Err(called) = self.wait_for_rate(messages).await {
+                return called;
+            }
+            if self.ongoing.lock().is_none()
+                && let Some(result) = self.unless_unavailable(messages, call().await)
+            {
                 return Called::AfterOutage(result);
             }
         }
+    }
+
+    /// Whether a pause that the handler has asked for is not over.
+    fn is_paused(&self) -> bool {
+        let ongoing = self.ongoing.lock();
+        let until = ongoing.as_ref().map(|ongoing| ongoing.paused_until);
+        until.is_some_and(|until| until > Instant::now())
     }
 
     fn is_first_loss(&self) -> bool {
@@ -222,15 +277,20 @@ impl Outage {
         result: Result<T, Failed>,
     ) -> Option<Result<T, Failed>> {
         match result {
-            Err(failed) if failed.blame == Blame::Outage => {
-                self.begin(failed, CallName::of(messages));
+            Err(
+                failed @ Failed {
+                    blame: Blame::Outage(pause),
+                    ..
+                },
+            ) => {
+                self.begin(failed, pause, CallName::of(messages));
                 None
             }
             result => Some(result),
         }
     }
 
-    fn begin(&self, failed: Failed, call: CallName) {
+    fn begin(&self, failed: Failed, pause: Duration, call: CallName) {
         let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
         let new = Ongoing {
             since: Instant::now(),
@@ -239,15 +299,16 @@ impl Outage {
                 due: Instant::now() + backoff.next(),
                 last_failure: failed.clone(),
             },
+            paused_until: Instant::now(),
             backoff,
             named_id: call.message_id.clone(),
             has_reported_loss: false,
         };
         let mut ongoing = self.ongoing.lock();
-        if ongoing.is_some() {
-            return;
+        if let Some(ongoing) = &mut *ongoing {
+            return ongoing.pause(pause);
         }
-        *ongoing = Some(new);
+        ongoing.insert(new).pause(pause);
         drop(ongoing);
 
         self.has_begun.notify_one();
@@ -260,7 +321,7 @@ impl Outage {
         );
     }
 
-    fn prolong(&self, failed: Failed, call: CallName) {
+    fn prolong(&self, failed: Failed, pause: Duration, call: CallName) {
         let problem = self.report(&failed);
         let mut is_other_message = false;
         if let Some(ongoing) = &mut *self.ongoing.lock() {
@@ -269,6 +330,7 @@ impl Outage {
                 due: Instant::now() + ongoing.backoff.next(),
                 last_failure: failed,
             };
+            ongoing.pause(pause);
             is_other_message = ongoing.named_id != call.message_id;
             ongoing.named_id.clone_from(&call.message_id);
         }
@@ -305,12 +367,18 @@ impl Outage {
                 sleep(WAIT_FOR_MESSAGE).await;
                 if let Ok(_turn) = self.turn.try_lock()
                     && due() == before
+                    && !self.is_paused()
                 {
                     self.end("no message waits for the unavailable handler any more");
                 }
             }
         }
     }
+}
+
+fn is_any_outstanding(messages: &[impl AsRef<Delivery>]) -> bool {
+    let mut deliveries = messages.iter().map(AsRef::as_ref);
+    deliveries.any(Delivery::is_outstanding)
 }
 
 impl Drop for Outage {
