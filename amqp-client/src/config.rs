@@ -232,7 +232,8 @@ impl ConnectOptions {
         self
     }
 
-    /// Sets the name that the broker shows in its list of connections.
+    /// Sets the name that the broker shows in its list of connections. By default a `Connection` has
+    /// none, and a `Client` takes the program's file and the connection's role, as in `billing (main)`.
     pub fn connection_name(mut self, name: impl Into<String>) -> Self {
         self.connection_name = Some(name.into());
         self

@@ -7,6 +7,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::api::{Channel, Connection};
 use crate::client::backoff::Backoff;
+use crate::client::options::Role;
 use crate::client::session::connections::Connections;
 use crate::client::session::pool::{COUNT_LAG, ChannelBudget, Lack, Probing};
 use crate::config::ConnectOptions;
@@ -18,7 +19,11 @@ pub(super) async fn find_channels(connections: &Connections, connect: &ConnectOp
     let mut backoff = Backoff::slow();
     loop {
         let lack: Lack = budget.lack().await;
-        let has_grown: bool = match connections.options.attempt(connect.clone()).await {
+        let has_grown: bool = match connections
+            .options
+            .attempt(connect.clone(), Role::Probe)
+            .await
+        {
             Ok(link) => probe(budget, link.connection, lack).await,
             // The broker may allow only one connection.
             Err(_) => {
@@ -42,7 +47,11 @@ pub(super) async fn find_headroom(connections: &Connections, connect: &ConnectOp
     let budget = &connections.channel_budget;
     loop {
         let more = budget.headroom.wanted(|| budget.open_channels()).await;
-        let Ok(link) = connections.options.attempt(connect.clone()).await else {
+        let Ok(link) = connections
+            .options
+            .attempt(connect.clone(), Role::Probe)
+            .await
+        else {
             budget.headroom.note_trial(None);
             continue;
         };

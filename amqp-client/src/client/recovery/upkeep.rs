@@ -13,6 +13,7 @@ use super::disk_probe::watch_disk;
 use crate::client::broker_errors::{ErrorClass, missed_exchanges};
 use crate::client::event::ClientEvent;
 use crate::client::expiry::SHORT_QUEUE;
+use crate::client::options::Role;
 use crate::client::parts::Parts;
 use crate::client::session::links::{Session, Side, SideState};
 use crate::client::session::pool::Pool;
@@ -247,9 +248,16 @@ async fn open(
     retry_in: Duration,
 ) -> Option<(Arc<Pool>, Option<Instant>)> {
     let (connections, options) = (&parts.connections, &parts.connections.options);
-    let attempt = options.attempt(connect.clone()).await.map_err(Arc::new);
+    let role = match std::ptr::eq(side, &session.second) {
+        true => Role::Second,
+        false => Role::Spare,
+    };
+    let attempt = options
+        .attempt(connect.clone(), role)
+        .await
+        .map_err(Arc::new);
     // In all other cases, calls do without this connection.
-    if options.publishes_separately() && std::ptr::eq(side, &session.second) {
+    if options.publishes_separately() && role == Role::Second {
         connections.set_last_failure(attempt.as_ref().err().cloned());
     }
     match attempt {
