@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "tests")]
 
 mod health;
+mod metric_labels;
 mod metrics;
 mod policies;
 mod rpc;

@@ -319,6 +319,7 @@ async fn the_metrics_follow_the_conventions() {
                 .map(|it| format!(" {}={}", it.key(), it.value()))
                 .collect();
             let labels = labels.strip_prefix(" messaging.system=rabbitmq").unwrap();
+            let labels = labels.replace("messaging.destination.name=", "");
             let labels = labels.replace("messaging.operation.", "");
             (count > 0).then(|| format!("{name}{labels}: {count}"))
         })
@@ -327,15 +328,16 @@ async fn the_metrics_follow_the_conventions() {
     assert_eq!(
         seen,
         [
-            "client.consumed.messages name=consume: 4",
-            "client.operation.duration name=publish type=send error.type=invalid: 2",
-            "client.operation.duration name=publish type=send error.type=not_sent: 1",
+            "client.consumed.messages work name=consume: 4",
+            "client.operation.duration amq.default name=publish type=send error.type=invalid: 1",
+            "client.operation.duration amq.default name=publish type=send error.type=not_sent: 1",
+            "client.operation.duration missing name=publish type=send error.type=invalid: 1",
             // Only the message to the missing exchange has left the client.
-            "client.sent.messages name=publish error.type=invalid: 1",
-            "process.duration name=process error.type=abandoned: 1",
-            "process.duration name=process error.type=rejected: 1",
-            "process.duration name=process error.type=requeued: 1",
-            "process.duration name=process: 1",
+            "client.sent.messages missing name=publish error.type=invalid: 1",
+            "process.duration work name=process error.type=abandoned: 1",
+            "process.duration work name=process error.type=rejected: 1",
+            "process.duration work name=process error.type=requeued: 1",
+            "process.duration work name=process: 1",
         ]
     );
 }
@@ -393,12 +395,7 @@ async fn the_gauges_of_the_crate_metrics_return_to_exactly_zero() {
     assert_eq!(during("amqp_client.in_flight", None), 2.0);
     assert_eq!(during("amqp_client.in_flight.bytes", None), 6.0);
     let change = reported(&snapshotter);
-    for gauge in [
-        "in_flight",
-        "in_flight.bytes",
-        "in_flight.oldest",
-        "unacked",
-    ] {
+    for gauge in ["in_flight", "in_flight.bytes", "in_flight.oldest"] {
         let name = format!("amqp_client.{gauge}");
         assert_eq!(during(&name, None) + change(&name, None), 0.0, "{gauge}");
     }

@@ -130,6 +130,7 @@ impl Subscription {
             };
             // Registers the subscription first. Otherwise, dropping another subscription to the same auto-delete queue
             // could remove the queue from the topology that the client restores.
+            client.connections.note_consumer();
             let label = client.label(&consume.method.queue);
             let shared = SharedState::new(consume, acks, handlers, label);
             client.subscriptions.add(&shared);

@@ -123,3 +123,22 @@ impl Labels {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_clients_of_a_process_share_a_hundred_names() {
+        let name = |number: usize| ShortStr::try_from(number.to_string()).unwrap();
+        let [first, second] = [Subject::Queue; 2].map(Labels::new);
+        (0..60).for_each(|number| drop(first.get(&name(number))));
+        (30..1000).for_each(|number| drop(second.get(&name(number))));
+
+        assert_eq!(second.by_name.lock().len(), 70 + 1);
+        let late = first.get(&name(100));
+        assert!(Arc::ptr_eq(&late, &first.get(&FURTHER_NAMES)));
+        assert!(!Arc::ptr_eq(&late, &first.get(&name(99))));
+        assert!(!Arc::ptr_eq(&late, &first.get(&SERVER_NAMED)));
+    }
+}

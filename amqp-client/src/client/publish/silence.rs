@@ -146,6 +146,7 @@ fn routes_to(
     };
     let mut routes = vec![
         Route::Publishing,
+        Route::BesideConsumers,
         Route::SecondConnection,
         Route::SpareConnection,
     ];

@@ -153,7 +153,13 @@ impl Requester {
             Attempts::new(Policy::AT_MOST_ONCE, record.began(), self.deadline);
         let until: Instant = attempts.until;
         let began = record.began();
-        let list = || client.list_as_held_up(request, client.route_for(request), began);
+        let list = || {
+            client.list_as_held_up(
+                request,
+                client.route_for(request, Route::BesideConsumers),
+                began,
+            )
+        };
         loop {
             let opened = listing_if_slow(pin!(self.channel(request, until)), list).await;
             let channel = match opened {
@@ -238,12 +244,12 @@ impl Requester {
             // The box keeps the future of each request small.
             Box::pin(async move { connections.on_connection(route, open).await })
         };
-        if self.client.route_for(request) == Route::SpareConnection {
+        if self.client.route_for(request, Route::BesideConsumers) == Route::SpareConnection {
             return open(Route::SpareConnection, Arc::default())
                 .await
                 .map(Opened::new);
         }
-        let open = |accepted| open(Route::Publishing, accepted);
+        let open = |accepted| open(Route::BesideConsumers, accepted);
         // What the broker accepts may have changed since the last channel ended.
         let runtime = &self.client.connections.runtime;
         let shared: Opened<RequestChannel> = self

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 use super::pool::Pool;
+use super::publishers::{Place, Publishers};
 use super::watched::Watched;
 use crate::api::Connection;
 
@@ -15,12 +16,13 @@ use crate::api::Connection;
 pub(in crate::client) struct Session {
     /// Starts at 1, and grows with each reconnect.
     pub(in crate::client) number: u64,
-    /// For the topology and the consumers, and by default for publishers.
+    /// For the topology and the consumers, and for the publishers of a client without consumers.
     pub(in crate::client) main: Arc<Pool>,
     /// For the publishes that must not block the consumers.
     pub(in crate::client) second: Side,
     /// For the calls that have cost a connection before.
     pub(in crate::client) spare: Side,
+    pub(in crate::client) publishers: Publishers,
     has_stalled: AtomicBool,
     /// Set when the application's calls may use the session, which can be before it is ready.
     pub(super) takes_calls: AtomicBool,
@@ -49,6 +51,7 @@ impl Session {
             main,
             second: Side::default(),
             spare: Side::default(),
+            publishers: Publishers::default(),
             has_stalled: AtomicBool::new(false),
             takes_calls: AtomicBool::new(false),
         })
@@ -65,6 +68,20 @@ impl Session {
         self.has_stalled.store(true, Ordering::Relaxed);
     }
 
+    /// Waits for the end of a move, and returns the second connection if the publishers are there.
+    pub(super) async fn moved_to(&self) -> Option<Arc<Pool>> {
+        loop {
+            let changed = self.publishers.place.changed();
+            let place = *self.publishers.place.borrow();
+            let second = self.second.pool().filter(|pool| pool.connection.is_open());
+            match place {
+                Place::OnMain | Place::Nowhere => return None,
+                Place::OnSecond if second.is_some() => return second,
+                Place::OnSecond | Place::Moving => changed.await,
+            }
+        }
+    }
+
     /// The pools on which messages may be published.
     pub(in crate::client) fn publishing_pools(&self) -> impl Iterator<Item = Arc<Pool>> + use<> {
         std::iter::once(self.main.clone()).chain(self.second.pool())
@@ -72,6 +89,7 @@ impl Session {
 
     /// Opens no more connections. Returns the second and the spare one.
     pub(in crate::client) fn end(&self) -> [Option<Connection>; 2] {
+        self.publishers.enter(Place::Nowhere);
         [&self.second, &self.spare].map(|side| match side.0.replace(SideState::Ended) {
             SideState::Open(pool) => Some(pool.connection.clone()).filter(Connection::is_open),
             SideState::Unused | SideState::Wanted(_) | SideState::Failed | SideState::Ended => None,

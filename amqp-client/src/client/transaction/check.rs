@@ -11,8 +11,6 @@ use tokio::time::{Instant, timeout_at};
 use super::commit::{Commit, Way};
 use super::failed::Failed;
 use super::kind::Kind;
-use crate::client::publish::state::PublishState;
-use crate::client::session::connections::Route;
 use crate::client::session::pool::Pool;
 use crate::client::topology::hold_for::HoldFor;
 use crate::error::{CommitError, Error};
@@ -27,7 +25,7 @@ pub(super) async fn check(
     let until = Instant::now() + client.rpc_deadline();
     let pool = match way {
         Way::InTransaction => kind.pool().clone(),
-        Way::WithConfirms => publishing_pool(client, until).await?,
+        Way::WithConfirms => publishing_pool(commit, until).await?,
     };
 
     // A transaction without acks is its own trial: a refusal discards all of it, and nothing else.
@@ -44,8 +42,13 @@ pub(super) async fn check(
     Ok(pool)
 }
 
-async fn publishing_pool(client: &PublishState, until: Instant) -> Result<Arc<Pool>, CommitError> {
-    let pool = timeout_at(until, client.connections.pool(Route::Publishing)).await;
+async fn publishing_pool(commit: &Commit<'_>, until: Instant) -> Result<Arc<Pool>, CommitError> {
+    let client = commit.client();
+    let pool = timeout_at(
+        until,
+        client.connections.pool(commit.publisher.options.route),
+    )
+    .await;
     let no_connection = || CommitError::not_sent(Error::other(client.why_no_connection()));
     pool.ok().flatten().ok_or_else(no_connection)
 }

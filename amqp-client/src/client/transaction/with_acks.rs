@@ -129,7 +129,7 @@ impl Kind for WithAcks<'_> {
                 return true;
             }
         }
-        let pool = client.connections.pool_now();
+        let pool = client.connections.pool_now(commit.publisher.options.route);
         route != CommitRoute::NoQuorum && pool.is_none_or(|pool| pool.has_free_channel())
     }
 

@@ -91,7 +91,7 @@ async fn serve() -> Result<(), Box<dyn Error>> {
 
     let url = std::env::var("AMQP_URL").map_err(|_| "set AMQP_URL to the broker's URL")?;
     let options = ConnectOptions::try_from(url)?.close_deadline(Duration::from_secs(5));
-    // While the broker blocks publishers, the worker can still ack.
+    // A request may publish before the worker has begun to consume.
     let client = Client::connect(ClientOptions::new(options).separate_connections()).await?;
     client.declare(topology()).await?;
 

@@ -5,4 +5,5 @@ mod channel_use;
 mod configuration;
 mod flush;
 mod idle_channels;
+mod moving_publishers;
 mod runtimes;

@@ -10,6 +10,7 @@ mod failed_messages;
 mod lifecycle;
 mod parked_queue;
 mod policies;
+mod rate_limit;
 mod refused_copies;
 mod reports;
 mod reserve;

@@ -74,6 +74,10 @@ impl Sender {
                 return Err(Setback::NotItsTurn);
             }
         };
+        // A move waits for those who hold a channel, but could not see this publish until now.
+        if publish.client.connections.has_left(placement.route, &pool) {
+            return Err(Setback::NotItsTurn);
+        }
         check_place().map(|()| channel)
     }
 
@@ -181,7 +185,10 @@ impl Sender {
         if Instant::now() < entry.publish.attempts.until {
             return Some(entry);
         }
-        let obstacle: NotSentReason = entry.publish.client.why_waiting();
+        let obstacle: NotSentReason = entry
+            .publish
+            .client
+            .why_waiting(entry.publish.options.route);
         self.queue.give_up(entry, obstacle);
         None
     }

@@ -231,7 +231,7 @@ impl<'p> Ticket<'p> {
         let is_mixed = options.policy.keeps_order && !is_reached
             || matches!(self.key, LaneKey::Isolated { .. });
         if is_mixed && queue.contains(&self.key, self.number) {
-            self.withdraw(client.why_waiting());
+            self.withdraw(client.why_waiting(options.route));
         }
     }
 

@@ -8,14 +8,19 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
+use std::time::Duration;
 
 use amqp_codec::{ReplyCode, ShortStr};
+use tokio::time::sleep;
 
 use super::{Lease, Pool, StreamId};
 use crate::client::session::lazy::{Opened, Opening};
 use crate::config::ConfirmOptions;
 use crate::error::{Error, STALLED};
 use crate::mutex::{Mutex, MutexGuard};
+
+/// A publish tells nobody that it lets go of its channel, because that would cost each of them.
+const REST_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Dropping a channel wakes tasks, so that happens outside of the lock.
 #[derive(Default)]
@@ -119,6 +124,14 @@ impl Pool {
         (channel, is_new)
     }
 
+    /// Waits until no publish uses a shared channel or lacks its confirm, and closes these channels.
+    pub(in crate::client) async fn close_shared_at_rest(&self) {
+        while !self.shared.are_at_rest() {
+            sleep(REST_CHECK_INTERVAL).await;
+        }
+        while self.shared.close_unused() {}
+    }
+
     /// Closes the shared channels, so that the publishes whose confirms wait behind a stall are
     /// sent again. These channels have no deliveries.
     pub(in crate::client) fn leave_after_stall(&self) {
@@ -137,6 +150,16 @@ impl Pool {
 }
 
 impl SharedChannels {
+    /// A publish holds its channel from before it is sent, so the users are counted first.
+    fn are_at_rest(&self) -> bool {
+        let state = self.0.lock();
+        let mut all = state.by_exchange.values().flatten();
+        all.all(|shared| {
+            let is_confirmed = |lease: &Lease| lease.status().in_flight == 0;
+            shared.channel.is_unused() && shared.channel.value().is_none_or(is_confirmed)
+        })
+    }
+
     pub(super) fn opened(&self) -> Vec<Opened<Lease>> {
         let state = self.0.lock();
         let all = state.by_exchange.values().flatten();

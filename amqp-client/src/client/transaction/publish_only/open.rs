@@ -55,7 +55,7 @@ impl Open {
             .on_connection(route, |pool| ready(Ok::<_, Error>(pool)));
         let pool = connected
             .await
-            .map_err(|error| client.why_no_channel(error))?;
+            .map_err(|error| client.why_no_channel(route, error))?;
         let broker = pool.connection.broker();
         Ok(Open {
             channel: None,
@@ -84,8 +84,11 @@ impl Open {
     }
 
     /// Whether the channel of the last transaction can take the next one.
-    pub(super) fn is_reusable(&self, route: Route<'static>) -> bool {
-        self.route == route && self.channel.is_some() && self.close_reason().is_none()
+    pub(super) fn is_reusable(&self, client: &PublishState, route: Route<'static>) -> bool {
+        self.route == route
+            && self.channel.is_some()
+            && self.close_reason().is_none()
+            && !client.connections.has_left(route, &self.pool)
     }
 
     pub(super) fn close_reason(&self) -> Option<Arc<Closed>> {
@@ -176,7 +179,7 @@ impl Open {
         let open =
             |pool: Arc<Pool>| async move { Ok::<_, Error>((pool.tx_channel().await?, pool)) };
         let opened = client.connections.on_connection(self.route, open).await;
-        let (channel, pool) = opened.map_err(|error| client.why_no_channel(error))?;
+        let (channel, pool) = opened.map_err(|error| client.why_no_channel(self.route, error))?;
         self.broker = pool.connection.broker();
         self.pool = pool;
         self.channel = Some(channel);
@@ -223,7 +226,7 @@ impl Open {
         // The caller may roll back, and never commit.
         self.earlier.destinations.failed(client, &closed);
         let text = "the transaction was lost with its connection".to_owned();
-        FailureReason::NotSent(match client.connections.pool_now() {
+        FailureReason::NotSent(match client.connections.pool_now(self.route) {
             Some(_) => NotSentReason::NoChannel(Arc::new(Error::closed_because(text, &closed))),
             None => client.why_no_connection(),
         })

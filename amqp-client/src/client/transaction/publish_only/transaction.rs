@@ -168,8 +168,12 @@ impl Transaction {
         let client = &self.publisher.client;
         let mut attempts = Attempts::new(Policy::UNCONFIRMED, now, client.rpc_deadline());
         loop {
-            let route = client.route_for(first);
-            let open = match self.open.take().filter(|open| open.is_reusable(route)) {
+            let route = client.route_for(first, Route::Publishing);
+            let open = match self
+                .open
+                .take()
+                .filter(|open| open.is_reusable(client, route))
+            {
                 Some(open) => open,
                 None => Open::new(client, route).await?,
             };

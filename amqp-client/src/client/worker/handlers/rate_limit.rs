@@ -45,7 +45,8 @@ impl Rate {
         }
 
         let longest_wait = consumer_timeout.map_or(LONGEST_WAIT, |_| longest_interval);
-        Ok((longest_wait.div_duration_f64(interval) as u16).max(1))
+        let calls = longest_wait.as_nanos() / interval.as_nanos().max(1);
+        Ok(calls.try_into().unwrap_or(u16::MAX).max(1))
     }
 }
 

@@ -1,0 +1,58 @@
+//! Which connection the confirmed publishes of a session take.
+//!
+//! In an alarm, RabbitMQ stops reading from a connection that publishes, and so gets no more acks
+//! there. The publishes of a client with consumers therefore move:
+//!
+//! ```text
+//!         the client has a consumer and a publisher            the second connection is open,
+//!  OnMain -----------------------------------------> Moving ---------------------------------> OnSecond
+//!    ^                                                |  ^     and all publishes are confirmed    |
+//!    +------------------------------------------------+  +----------------------------------------+
+//!       a second has passed, or the broker refuses              that connection has ended
+//! ```
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::watched::Watched;
+
+/// Whether a client has ever had a consumer, and a publisher.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(in crate::client) struct Uses {
+    pub(in crate::client) consumes: bool,
+    pub(in crate::client) publishes: bool,
+}
+
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(in crate::client) enum Place {
+    #[default]
+    OnMain,
+    /// New publishes wait.
+    Moving,
+    OnSecond,
+    /// The session has ended.
+    Nowhere,
+}
+
+#[derive(Default)]
+pub(in crate::client) struct Publishers {
+    pub(super) place: Watched<Place>,
+    /// Spares each publish on the main connection the lock of `place`.
+    has_left_main: AtomicBool,
+}
+
+impl Publishers {
+    #[inline]
+    pub(super) fn are_on_main(&self) -> bool {
+        !self.has_left_main.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn are_on_second(&self) -> bool {
+        *self.place.borrow() == Place::OnSecond
+    }
+
+    pub(in crate::client) fn enter(&self, new: Place) {
+        self.has_left_main
+            .store(new != Place::OnMain, Ordering::Relaxed);
+        self.place.replace_if(|place| *place != Place::Nowhere, new);
+    }
+}
