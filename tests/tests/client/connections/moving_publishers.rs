@@ -85,8 +85,8 @@ async fn keep_publishing(client: Client, way: Way) {
         Way::ConsumeTx => {
             let mut asks = client.consume_tx(Consume::new("asks")).await.unwrap();
             while let Some(mut ask) = asks.next().await {
-                ask.publish("", "empty", tea()).await.unwrap();
-                let _ = ask.commit().await;
+                ask.publish("", "empty", tea()).unwrap();
+                let _ = ask.commit(Verdict::Ack).await;
                 sleep(10 * MS).await;
             }
         }
