@@ -16,6 +16,7 @@
 //! | deliver a message later | [`delays`] |
 //! | send a request to another service, and wait for the reply | [`requests`] |
 //! | survive lost connections, and stop without losing work | [`running`] |
+//! | change, rename or retire a queue under traffic, or pause a worker | [`deploys`] |
 //! | run on a cluster, and see what the loss of a node does | [`clusters`] |
 //! | set the URI and deadlines, and read a topology from configuration | [`configuring`] |
 //! | use TLS, certificates, passwords and tokens | [`security`] |
@@ -52,7 +53,7 @@ macro_rules! pages {
 pages! {
     outbox losses retries requests running security testing tuning queues brokers symptoms
     guarantees clusters channels without_tokio protocol from_lapin from_amqprs production delays
-    batches recipes results
+    batches recipes results deploys
 }
 
 // The program on this page needs the feature `server`.
