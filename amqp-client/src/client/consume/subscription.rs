@@ -51,6 +51,17 @@ use crate::error::{Error, OneLine};
 /// 2. Handle the messages that have already arrived.
 /// 3. Drop the subscription.
 ///
+/// # Where a stream continues
+/// In these cases, a subscription can repeat or skip messages of a stream, or resume late:
+///
+/// | Case | Where the subscription continues |
+/// |---|---|
+/// | It was interrupted before its first delivery. | At its original offset or time. `Next` can bring a few seconds of older messages, and `Last` becomes `First`. If the client's wall clock has jumped forward meanwhile, `Next` or an interval reaches that much further back on RabbitMQ, so older messages arrive again. |
+/// | Retention has removed unread messages. | At the oldest message, with the event `MessagesLost`. |
+/// | The stream was deleted and declared again. | At the beginning, with the event `StreamReplaced`. |
+/// | After a partition, RabbitMQ has [delivered messages that the stream has replaced](crate::guide::clusters#a-stream-after-a-partition). | At the next offset, so it misses their replacements. If it is interrupted while such a message is unacked, or is its last delivery, it starts at the beginning with `StreamReplaced`. |
+/// | A replica lags behind. | When the replica has caught up. Until then, health is not ready. |
+///
 /// # Messages that are too large
 /// To get past a message that is [too large](crate::guide::losses#messages-that-are-too-large),
 /// the subscription replaces its consumer, and keeps the old channel open. It keeps up to 64 such

@@ -66,6 +66,14 @@ impl Topology {
     /// publish fails if it is missing. [`Client::declare`](crate::client::Client::declare) refuses
     /// a longer delay, and a `target` that is [server-named](Self::server_named_queue).
     ///
+    /// Before RabbitMQ 4.0, **remove `x-death` before you delay a dead letter**:
+    /// `Message::from(&delivery).without_header("x-death")`. If the message has expired in the
+    /// target, or exceeded its delivery limit there, the broker otherwise sees a cycle, and the
+    /// message stays in the delay queue. A message that was only delayed or retried before can keep
+    /// the header.
+    ///
+    /// Since RabbitMQ 4.0, messages with different priorities do not always keep their order.
+    ///
     /// ```
     /// use std::time::Duration;
     /// use amqp_client::Topology;
