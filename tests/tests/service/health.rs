@@ -71,7 +71,7 @@ async fn the_channel_of_a_publisher() {
     let connect_options = ConnectOptions::new()
         .address(address.ip().to_string(), address.port())
         .channel_max(1);
-    let client = connect(quick(connect_options)).await;
+    let client = connect(quick(connect_options).publish_beside_consumers()).await;
     let subscription = consume(&client, "work").await;
     let publisher = client.publisher();
     let publish = publisher.publish("", "work", message("tea"));
@@ -93,7 +93,7 @@ async fn a_channel_that_was_refused_long_ago() {
     let connect_options = ConnectOptions::new()
         .address(address.ip().to_string(), address.port())
         .channel_max(1);
-    let client = connect(quick(connect_options)).await;
+    let client = connect(quick(connect_options).publish_beside_consumers()).await;
     let _subscription = consume(&client, "work").await;
     let publisher = client.publisher().deadline(Duration::from_millis(50));
     let publish = publisher.publish("", "work", message("tea"));

@@ -44,6 +44,7 @@ async fn publish_into_a_stall(
     nacks: bool,
 ) -> (Result<Published, PublishFailure>, u64) {
     let (options, mut servers) = scripted();
+    let options = options.publish_beside_consumers();
     let (client, mut main) = tokio::join!(connect(options), servers.accept_as(greeting.clone()));
     let consume = Consume::new("work")
         .tag("c")

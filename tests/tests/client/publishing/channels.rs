@@ -27,7 +27,7 @@ async fn unlimited() -> (Account, Client) {
     (account, client)
 }
 
-/// Starts a publish for each size, with pauses in which a channel can open.
+/// Starts a publish for each size, with pauses in which a channel can be tried and opened.
 async fn start_calls(publisher: &Publisher, sizes: impl IntoIterator<Item = usize>) -> Calls {
     let mut calls = Calls::new();
     for size in sizes {
@@ -37,7 +37,7 @@ async fn start_calls(publisher: &Publisher, sizes: impl IntoIterator<Item = usiz
                 .publish("", "work", Message::new(vec![0; size]))
                 .await
         });
-        sleep(COMMIT).await;
+        sleep(10 * COMMIT).await;
     }
     calls
 }
@@ -294,7 +294,7 @@ async fn a_low_channel_max_leaves_fewer_channels_with_the_same_limits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_limit_that_the_broker_has_told_is_not_met_again() {
+async fn a_limit_that_the_broker_has_not_told_costs_no_connection() {
     let account = Account::with_channels(3).await;
     let client = connect(account.options()).await;
     let publisher = client.publisher().channels(16);
@@ -302,13 +302,7 @@ async fn a_limit_that_the_broker_has_told_is_not_met_again() {
         keep_busy(&account, &publisher).await;
         sleep(100 * SECOND).await;
     }
-    assert_eq!(
-        (account.counts().refusals, client.metrics().reconnects),
-        (1, 1)
-    );
-
-    let mut subscription = consume(&client, "work").await;
-    keep_busy(&account, &publisher).await;
-    next(&mut subscription).await.ack();
-    assert_eq!(client.metrics().reconnects, 1);
+    // The trial is repeated after five minutes.
+    let counts = (account.counts().refusals, client.metrics().reconnects);
+    assert_eq!(counts, (2, 0));
 }

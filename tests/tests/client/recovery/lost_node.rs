@@ -57,7 +57,9 @@ fn routed(exchange: ExchangeDeclare) -> Topology {
 async fn after_a_reconnect_work_waits_only_for_the_queues_that_it_needs() {
     let topic = ExchangeDeclare::new("x", "topic");
     for (exchange, may_be_gone) in [(topic.clone().durable(), false), (topic, true)] {
-        let (client, peer, mut servers) = connected().await;
+        let (options, mut servers) = scripted();
+        let options = options.publish_beside_consumers();
+        let (client, peer) = tokio::join!(connect(options), servers.accept());
         let rejecting = QueueDeclare::new("rejecting")
             .durable()
             .argument("x-dead-letter-exchange", "x");

@@ -45,9 +45,12 @@ impl Pool {
 
             let allowed = loads.into_iter().take(count);
             let least = allowed.min_by_key(|load| load.status.in_flight)?;
-            // A channel that is full of overdue confirms would refuse the message.
-            if least.unsettled() == 0 && least.status.in_flight >= options.max_in_flight {
-                least.channel.discard();
+            // Overdue confirms fill the channel, so it would refuse the message.
+            if least.status.in_flight >= options.max_in_flight {
+                match least.unsettled() {
+                    0 => least.channel.discard(),
+                    _ => next_outcome(&[least]).await,
+                }
                 continue;
             }
 
