@@ -42,6 +42,8 @@ const UNSUBSCRIBE_TX: u128 = UNSUBSCRIBE + 2 * COMMIT;
 // Methods.
 const PUBLISHER: &str = "channel.open, confirm.select";
 const CONSUMER: &str = "channel.open, basic.qos, basic.consume, basic.cancel";
+const SECOND_CONNECTION: &str =
+    "connection.start-ok, connection.tune-ok, connection.open, connection.close";
 const QUEUE: &str = "channel.open, queue.declare";
 
 // Reasons to wait for a timer.
@@ -77,6 +79,7 @@ pub(super) fn rows() -> Vec<Row> {
             .peak_channels(1),
         row!(client::hello_world)
             .round_trips(DECLARE + CONFIRM + SUBSCRIBE + CANCEL)
+            .sends(SECOND_CONNECTION)
             .sends("queue.declare")
             .sends(PUBLISHER)
             .sends(CONSUMER)
@@ -93,16 +96,18 @@ pub(super) fn rows() -> Vec<Row> {
             .sends(CONSUMER)
             .sends("20 basic.ack")
             .peak_channels(2),
-        // A consumer without acks takes no idle channel.
+        // A consumer without acks takes no idle channel. The publish waits for the second connection.
         row!(client::subscribe_to_a_topic)
-            .round_trips(DECLARE + BIND + SUBSCRIBE + CONFIRM + CANCEL)
-            .sends("channel.open, exchange.declare, queue.declare, queue.bind")
+            .round_trips(DECLARE + BIND + SUBSCRIBE + CONNECT + OPEN + CONFIRM + CANCEL)
+            .sends(SECOND_CONNECTION)
+            .sends("2 channel.open, exchange.declare, queue.declare, queue.bind")
             .sends(PUBLISHER)
             .sends("channel.open, basic.consume, basic.cancel, basic.publish")
-            .peak_channels(2),
+            .peak_channels(3),
         // The first request is sent while the server starts.
         row!(client::serve_20_requests)
             .round_trips(DECLARE + SUBSCRIBE + OPEN + 39 * DELIVER + UNSUBSCRIBE)
+            .sends(SECOND_CONNECTION)
             .sends(QUEUE)
             .sends(CONSUMER)
             .sends(PUBLISHER)
@@ -140,15 +145,16 @@ pub(super) fn rows() -> Vec<Row> {
             .peak_channels(3),
         row!(client::pass_100_jobs_on, Sender::Handler)
             .round_trips(SUBSCRIBE + OPEN + 5 * CONFIRM + 4 * DELIVER + UNSUBSCRIBE)
+            .sends(SECOND_CONNECTION)
             .sends(CONSUMER)
             .sends(PUBLISHER)
             .sends("100 basic.publish, 100 basic.ack")
             .peak_channels(2),
-        // Results take the second connection, as the handler's would with `separate_connections`.
+        // Only the first result opens the second connection.
         row!(client::pass_100_jobs_on, Sender::Worker)
             .round_trips(SUBSCRIBE + OPEN + 5 * CONFIRM + 4 * DELIVER + UNSUBSCRIBE)
             .round_trips(CONNECT)
-            .sends("connection.start-ok, connection.tune-ok, connection.open, connection.close")
+            .sends(SECOND_CONNECTION)
             .sends(CONSUMER)
             .sends(PUBLISHER)
             .sends("100 basic.publish, 100 basic.ack")
@@ -232,7 +238,7 @@ pub(super) fn rows() -> Vec<Row> {
             .round_trips(DECLARE + CONSUME + CONNECT + 2 * (SELECT + ROLLBACK))
             .round_trips(OPEN + DECLARE + BIND)
             .round_trips(OPEN + GET + OPEN + 11 * (CONFIRM + ASK_LENGTH) + CLOSE)
-            .sends("connection.start-ok, connection.tune-ok, connection.open, connection.close")
+            .sends(SECOND_CONNECTION)
             .sends("6 channel.open, 12 queue.declare, basic.qos, basic.consume, channel.close-ok")
             .sends("2 tx.select, 2 basic.publish, 2 tx.rollback, exchange.declare, queue.bind")
             .sends(PUBLISHER)
@@ -283,6 +289,7 @@ pub(super) fn rows() -> Vec<Row> {
         // Large topologies. The client declares 32 queues or 256 bindings at a time.
         row!(client::declare_and_consume_96_queues)
             .round_trips(3 * DECLARE + BIND + CONFIRM + SUBSCRIBE + CANCEL)
+            .sends(SECOND_CONNECTION)
             .sends("32 channel.open, 96 queue.declare, 96 queue.bind")
             .sends("96 channel.open, 96 basic.qos, 96 basic.consume, 96 basic.cancel")
             .sends(PUBLISHER)

@@ -13,6 +13,7 @@ use super::broker_end::BrokerEnd;
 use super::expiring::USED;
 use super::incident::{Cause, Target};
 use super::ledger::{Circumstance, NEGLECT};
+use super::progress::{CONNECT, channel_trial};
 use super::stage::{Body, Stage, Trap, Wire};
 use super::tap::{Tap, Watcher};
 use super::worker_results;
@@ -33,6 +34,7 @@ pub(super) async fn open(
         ..Wire::default()
     });
     stage.note(format_args!("{number}: a connection of service {service}"));
+    note_role(&stage, service, &options);
     let mut random = Random::of(stage.seed, "network", number as u64);
     let (end, server) = network::connect(&stage, stage.plan.roads, number, &mut random, || ());
     let server = Socket::new(server, stage.plan.races, &stage, number);
@@ -49,6 +51,18 @@ pub(super) async fn open(
         before_binding: BTreeMap::new(),
     });
     Connection::open_over(tap, options.connection_name(number.to_string())).await
+}
+
+/// Only the name of a connection tells what the client opens it for.
+fn note_role(stage: &Stage, service: usize, options: &ConnectOptions) {
+    let options = format!("{options:?}");
+    let handshake = CONNECT * 2 * stage.plan.roads.latency;
+    if options.contains("(probe)") {
+        let time = handshake + channel_trial(&stage.plan);
+        stage.holds(service, Circumstance::ChannelTrial, time);
+    } else if options.contains("(publishing)") {
+        stage.holds(service, Circumstance::SecondConnection, handshake);
+    }
 }
 
 struct ClientEnd {

@@ -14,7 +14,7 @@ use super::ledger::{
     Transfer,
 };
 use super::plan::{Backlog, CONSUMER_TIMEOUT, Kind, Plan, Queue, READ_MAX, Role, Stay};
-use super::progress::{CONNECT, REPAIR, Wait, Work};
+use super::progress::{CONNECT, REPAIR, Wait, Work, channel_trial};
 use super::worker_results::results_returned_at;
 
 /// How long an ending consumer waits for the program, in milliseconds.
@@ -188,6 +188,8 @@ impl<'a> Excuses<'a> {
                 && !self.has_single_active(wait)
                 && !self.plan.queues[queue].is_declared_classic()
         };
+        let is_moving = matches!(wait.work, Work::Publish(_) | Work::Add | Work::Commit)
+            && self.was_under(wait, Circumstance::SecondConnection);
         let round_trip: u64 = 2 * self.plan.roads.latency;
         let too_large: u64 = self.too_large_during(wait);
         let new_consumer: u64 = Work::Delivery.usual_time(self.plan).unwrap_or(0) + 100;
@@ -230,9 +232,12 @@ impl<'a> Excuses<'a> {
             // The client looks from time to time whether a stall holds anybody up.
             "NOT FORCED: pause until a slow reader gets a limit"
                 if self.was_under(wait, Circumstance::UnlimitedReader) => 100;
-            // The publishers leave a connection that has stalled.
+            // The trial may hold the broker's last channels, and one more would cost a connection.
+            "NOT FORCED: pause while spare channels are tried"
+                if self.was_under(wait, Circumstance::ChannelTrial) => channel_trial(self.plan);
+            // The publishers leave a connection that has stalled, or that has consumers.
             "wait for the second connection"
-                if self.may_stall(wait.service) => CONNECT * round_trip;
+                if self.may_stall(wait.service) || is_moving => CONNECT * round_trip;
             // Only the next use repairs what has vanished, or opens the spare connection.
             "round trips after an earlier fault"
                 if earlier.any(Cause::ends_consumers) => REPAIR * round_trip;

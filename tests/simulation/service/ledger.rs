@@ -38,6 +38,10 @@ pub(super) struct Ledger {
 pub(super) enum Circumstance {
     FewFreeChannels,
     CallNotPolled,
+    /// A connection of the client tries whether the broker has spare channels.
+    ChannelTrial,
+    /// The client opens its second connection.
+    SecondConnection,
     /// Of a subscription to this queue.
     PrefetchChanged(usize),
     /// The client finds out that this stream is a new one.

@@ -64,6 +64,11 @@ pub(super) const REPAIR: u64 = QUESTION + 3;
 /// basic.cancel, the commit of requeues, and channel.close.
 const END: u64 = 3;
 
+/// In milliseconds: channel.open twice and connection.close, with two pauses for the broker's count.
+pub(super) fn channel_trial(plan: &Plan) -> u64 {
+    3 * 2 * plan.roads.latency + 2 * 20
+}
+
 impl Work {
     /// The most round trips that it needs one after the other.
     fn round_trips(self, plan: &Plan) -> Option<u64> {

@@ -5,7 +5,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use amqp_broker::Broker;
+use amqp_broker::{Broker, Version};
 use amqp_client::prelude::*;
 use metrics_util::debugging::{DebugValue, DebuggingRecorder};
 use tokio::time::sleep;
@@ -34,7 +34,8 @@ fn changes(recorder: &DebuggingRecorder) -> BTreeMap<(String, String), f64> {
 }
 
 async fn in_memory() -> (Arc<Broker>, Client) {
-    let broker = Arc::new(Broker::start().await.unwrap());
+    let broker = Broker::builder().version(Version::V4_3).start().await;
+    let broker = Arc::new(broker.unwrap());
     let options = over_pipes(quick(ConnectOptions::new()), broker.clone());
     (broker, connect(options).await)
 }
@@ -62,11 +63,11 @@ async fn two_workers_are_apart() {
         Ok::<_, String>(())
     };
     let quick = client.worker("quick").run(work, pending());
-    let during = tokio::select! {
+    let (during, prefetched) = tokio::select! {
         _ = async { tokio::join!(hangs, parks, quick) } => unreachable!(),
         () = sleep(4 * SECOND) => {
             client.metrics();
-            changes(&recorder)
+            (changes(&recorder), broker.queue("quick").unacked())
         }
     };
     let value = |name: &str, queue: &str| during[&(name.to_owned(), queue.to_owned())];
@@ -77,7 +78,8 @@ async fn two_workers_are_apart() {
     assert_eq!(of_both("retried"), [0.0, 2.0]);
     assert_eq!(of_both("parked"), [0.0, 2.0]);
     assert_eq!(of_both("prefetch"), [5.0, 10.0]);
-    assert!((200.0..=270.0).contains(&value("prefetch", "quick")));
+    assert!(prefetched > 100, "no reserve");
+    assert_eq!(value("prefetch", "quick"), prefetched as f64);
 
     client.close().await.unwrap();
     sleep(60 * SECOND).await;

@@ -58,7 +58,7 @@ async fn keep_publishing(client: Client, way: Way) {
         Way::Batch => loop {
             let mut batch = client.publisher().batch();
             batch.add("", "empty", tea());
-            batch.finish().await;
+            let _ = batch.finish().await;
         },
         Way::Transaction => {
             let mut transaction = client.transaction();

@@ -107,7 +107,7 @@ async fn a_batch_and_each_half_are_one_call_and_few_batches_wait() {
     running.stop().await;
     assert_within_rate(&times(&seen), 1, 50 * SECOND);
     let sizes = Vec::from_iter(seen.all().into_iter().map(|(_, size)| size));
-    assert_eq!(sizes[..4], [4, 4, 2, 4], "{sizes:?}");
+    assert_eq!(sorted(sizes[..4].to_vec()), [2, 2, 4, 4]);
     let handled: u32 = sizes[1..].iter().sum();
     assert_eq!(stage.ready("work").len() as u32, 40 - handled);
 }

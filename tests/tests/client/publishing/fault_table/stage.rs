@@ -96,9 +96,14 @@ impl Stage {
         };
         let proxy = Proxy::start(broker.address()).await;
         let name = format!("cell-{:012x}", rand::random::<u64>() >> 16);
+        let mut of_client = quick(options(proxy.address()).channel_max(CHANNEL_MAX));
+        if fault == Fault::NoFreeChannel {
+            // Consumers hold the channels.
+            of_client = of_client.publish_beside_consumers();
+        }
         let stage = Stage {
             operator: Connection::open(options(broker.address())).await.unwrap(),
-            client: connect(quick(options(proxy.address()).channel_max(CHANNEL_MAX))).await,
+            client: connect(of_client).await,
             side_queue: format!("{name}-side"),
             taken: RefCell::default(),
             broker,
