@@ -1,6 +1,7 @@
 //! Keeps the [state](super::state) of a subscription under one lock, which its task, its reader and
 //! its deliveries share. Passes each event to that state, and wakes whom the state names.
 
+mod alarm;
 mod held_back;
 mod lane;
 mod registry;
@@ -13,6 +14,7 @@ use amqp_codec::ShortStr;
 use futures_util::task::AtomicWaker;
 use tokio::sync::Notify;
 
+use self::alarm::Alarm;
 pub(super) use self::held_back::Counted;
 pub(super) use self::lane::Lane;
 pub(in crate::client) use self::registry::Registry;
@@ -44,6 +46,7 @@ pub(in crate::client) struct SharedState {
     /// Is set if a worker leaves its prefetch to the subscription.
     pub(super) handlers: Option<Arc<Handlers>>,
     pub(super) label: Label,
+    pub(super) alarm: Alarm,
     /// Is held while a worker requeues messages that the unread ones must not overtake.
     pub(super) requeuing: tokio::sync::Mutex<()>,
     locked: Mutex<Locked>,
@@ -110,6 +113,7 @@ impl SharedState {
             acks,
             handlers,
             label,
+            alarm: Alarm::default(),
             requeuing: tokio::sync::Mutex::default(),
             locked: Mutex::new(locked),
             changed: Notify::new(),
@@ -185,6 +189,9 @@ impl SharedState {
         }
         if let Some(interruption) = interruption.take() {
             return Next::Interrupted(interruption);
+        }
+        if self.alarm.is_paused() {
+            return Next::Wait;
         }
 
         let mut source = source.as_ref();

@@ -4,11 +4,11 @@ use std::sync::LazyLock;
 
 use crate::config::ConnectOptions;
 
-/// The program's file, without its folder and its extension.
+/// The program's file, without its folder.
 static PROGRAM: LazyLock<String> = LazyLock::new(|| {
     let path = std::env::current_exe().unwrap_or_default();
-    let stem = path.file_stem().unwrap_or("amqp-client".as_ref());
-    stem.to_string_lossy().into_owned()
+    let file = path.file_name().unwrap_or("amqp-client".as_ref());
+    file.to_string_lossy().into_owned()
 });
 
 #[derive(Clone, Copy, PartialEq)]

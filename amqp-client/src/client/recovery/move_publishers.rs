@@ -24,16 +24,21 @@ pub(super) async fn move_publishers(connections: &Connections, session: &Session
     let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
     loop {
         session.publishers.enter(Place::Moving);
-        let moved = timeout(LONGEST_WAIT, prepare(session)).await;
-        if let Ok(Some(second)) = moved {
-            session.publishers.enter(Place::OnSecond);
+        let prepared = tokio::select! {
+            biased;
+            prepared = prepare(session) => Some(prepared),
+            _ = timeout(LONGEST_WAIT, session.publishers.move_ended()) => None,
+        };
+        if let Some(Some(second)) = &prepared
+            && session.publishers.end_move(Place::OnSecond)
+        {
             second.connection.closed().await;
             backoff.reset();
             continue;
         }
 
-        session.publishers.enter(Place::OnMain);
-        let is_still_opening = moved.is_err() && session.second.pool().is_none();
+        session.publishers.end_move(Place::OnMain);
+        let is_still_opening = prepared.is_none() && session.second.pool().is_none();
         if !is_still_opening {
             sleep(backoff.next()).await;
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::pool::Pool;
 use super::publishers::{Place, Publishers};
@@ -69,15 +69,22 @@ impl Session {
     }
 
     /// Waits for the end of a move, and returns the second connection if the publishers are there.
-    pub(super) async fn moved_to(&self) -> Option<Arc<Pool>> {
+    /// Gives the move up after a quarter of the time until `deadline`.
+    pub(super) async fn moved_to(&self, deadline: Option<Instant>) -> Option<Arc<Pool>> {
         loop {
             let changed = self.publishers.place.changed();
             let place = *self.publishers.place.borrow();
             let second = self.second.pool().filter(|pool| pool.connection.is_open());
-            match place {
-                Place::OnMain | Place::Nowhere => return None,
-                Place::OnSecond if second.is_some() => return second,
-                Place::OnSecond | Place::Moving => changed.await,
+            match (place, deadline) {
+                (Place::OnMain | Place::Nowhere, _) => return None,
+                (Place::OnSecond, _) if second.is_some() => return second,
+                (Place::Moving, Some(deadline)) => {
+                    let limit = deadline.saturating_duration_since(Instant::now()) / 4;
+                    if timeout(limit, changed).await.is_err() {
+                        self.publishers.end_move(Place::OnMain);
+                    }
+                }
+                (Place::OnSecond | Place::Moving, _) => changed.await,
             }
         }
     }

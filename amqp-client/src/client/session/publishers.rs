@@ -8,7 +8,7 @@
 //!  OnMain -----------------------------------------> Moving ---------------------------------> OnSecond
 //!    ^                                                |  ^     and all publishes are confirmed    |
 //!    +------------------------------------------------+  +----------------------------------------+
-//!       a second has passed, or the broker refuses              that connection has ended
+//!       the broker refuses, or a publish cannot wait            that connection has ended
 //! ```
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -51,8 +51,25 @@ impl Publishers {
     }
 
     pub(in crate::client) fn enter(&self, new: Place) {
-        self.has_left_main
-            .store(new != Place::OnMain, Ordering::Relaxed);
-        self.place.replace_if(|place| *place != Place::Nowhere, new);
+        self.replace_if(|place| place != Place::Nowhere, new);
+    }
+
+    /// Returns `false` if the move has had another end.
+    pub(in crate::client) fn end_move(&self, new: Place) -> bool {
+        self.replace_if(|place| place == Place::Moving, new)
+    }
+
+    pub(in crate::client) async fn move_ended(&self) {
+        self.place.wait_for(|place| *place != Place::Moving).await;
+    }
+
+    fn replace_if(&self, fits: fn(Place) -> bool, new: Place) -> bool {
+        let mirror = |place: &Place| {
+            let next = if fits(*place) { new } else { *place };
+            self.has_left_main
+                .store(next != Place::OnMain, Ordering::Relaxed);
+            fits(*place)
+        };
+        self.place.replace_if(mirror, new)
     }
 }

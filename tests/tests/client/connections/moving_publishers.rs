@@ -261,6 +261,93 @@ async fn no_publish_waits_over_a_second_for_a_connection_that_is_refused_or_slow
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_publish_with_a_short_deadline_gives_the_move_up_until_the_connection_is_open() {
+    let account = unlimited().await;
+    let relay = account.clone();
+    let options = ClientOptions::new(ConnectOptions::new()).open_with(move |options| {
+        let stream = relay.accept();
+        async move {
+            sleep(800 * MS).await;
+            Connection::open_over(stream?, options).await
+        }
+    });
+    let client = connect(options).await;
+    let _work = consume(&client, "work").await;
+    let publisher = client.publisher().deadline(200 * MS);
+    publisher
+        .publish("", "empty", message("tea"))
+        .await
+        .unwrap();
+
+    sleep(SECOND).await;
+    account.broker.clients()[0].stop_reading();
+    publisher
+        .publish("", "empty", message("tea"))
+        .await
+        .unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_relay_that_cannot_publish_in_an_alarm_keeps_its_backlog() {
+    for (rejects, most_dead) in [(false, 0), (true, 110)] {
+        let account = unlimited().await;
+        let broker = &account.broker;
+        let client = connect(account.options()).await;
+        let topology = Topology::new().work_queue("orders");
+        client.declare(topology).await.unwrap();
+        (0..300).for_each(|_| assert!(broker.queue("orders").put("tea")));
+        let orders = consume(&client, "orders").await;
+        let publisher = &client.publisher().deadline(SECOND);
+
+        broker.block("low on memory");
+        let relay = orders.for_each_concurrent(None, async |order| {
+            match publisher.publish("", "empty", message("tea")).await {
+                Ok(_) => order.ack(),
+                Err(_) if rejects => order.reject(),
+                Err(_) => order.requeue_as_failed(),
+            };
+        });
+        let alarm = async {
+            sleep(600 * SECOND).await;
+            broker.unblock();
+            sleep(10 * SECOND).await;
+        };
+        tokio::select! {
+            () = relay => unreachable!(),
+            () = alarm => {}
+        }
+
+        let dead = broker.queue("orders.dead").ready();
+        assert!(dead <= most_dead, "{dead}");
+        assert!(broker.queue("empty").ready() >= 300 - dead);
+        assert_eq!(broker.queue("orders").ready(), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_consumer_with_some_bad_messages_goes_on_in_an_alarm() {
+    let account = unlimited().await;
+    let broker = &account.broker;
+    (0..1000).for_each(|_| assert!(broker.queue("work").put("tea")));
+    let client = connect(account.options()).await;
+    let mut work = consume(&client, "work").await;
+    broker.block("low on memory");
+    let publisher = client.publisher().deadline(SECOND);
+    publisher
+        .publish("", "empty", message("tea"))
+        .await
+        .unwrap_err();
+
+    for number in 0..1000 {
+        let delivery = timeout(SECOND, work.next()).await.unwrap().unwrap();
+        match number % 10 {
+            9 => delivery.ack(),
+            _ => delivery.reject(),
+        };
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_lost_second_connection_costs_no_publish_and_interrupts_no_consumer() {
     let account = unlimited().await;
     let broker = &account.broker;
@@ -285,7 +372,7 @@ async fn a_lost_second_connection_costs_no_publish_and_interrupts_no_consumer() 
 #[tokio::test(start_paused = true)]
 async fn a_connection_has_the_name_of_the_program_unless_the_program_sets_one() {
     let file = std::env::current_exe().unwrap();
-    let default = format!("{} (main)", file.file_stem().unwrap().display());
+    let default = format!("{} (main)", file.file_name().unwrap().display());
     let property = table! { "connection_name" => "tea" };
     for (options, expected) in [
         (ConnectOptions::new(), default.as_str()),

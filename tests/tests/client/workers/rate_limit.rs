@@ -239,3 +239,22 @@ async fn messages_that_wait_for_the_rate_keep_to_a_pause_too() {
     let seconds = times(&seen).into_iter().map(|time| time.as_secs());
     assert_eq!(Vec::from_iter(seconds), [0, 30, 60, 61, 62, 63, 64]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_messages_that_wait_in_an_outage_take_no_turns_from_its_probe() {
+    let stage = Simulated::new(Quorum).await;
+    stage.fill(0..20);
+    let worker = stage.worker().rate_limit(1, 2 * SECOND);
+    let (running, seen) = work(worker, |_, earlier| {
+        ready(match earlier {
+            1 => Err(HandlerError::unavailable_for(3 * SECOND, "later")),
+            3 => Err(HandlerError::unavailable("down")),
+            _ => Ok(()),
+        })
+    })
+    .await;
+    sleep(12 * SECOND).await;
+    running.stop().await;
+    let seconds = times(&seen).into_iter().map(|time| time.as_secs());
+    assert_eq!(Vec::from_iter(seconds), [0, 2, 5, 7, 9, 11]);
+}

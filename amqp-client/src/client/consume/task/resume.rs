@@ -198,7 +198,7 @@ impl Task {
             let queue = Key::Queue(self.shared.queue().clone());
             self.client.topology.readable(&queue).await;
             let route = Route::Reading(&self.reading);
-            if let Some(pool) = self.client.connections.pool_of(&session, route).await {
+            if let Some(pool) = self.client.connections.pool_of(&session, route, None).await {
                 self.pool = pool;
                 return session;
             }

@@ -61,7 +61,7 @@ impl Writer {
             true => Route::SpareConnection,
             false => Route::Publishing,
         };
-        let pool = self.connections.pool_of(&session, route).await;
+        let pool = self.connections.pool_of(&session, route, None).await;
         let pool = pool.filter(|pool| pool.has_free_channel())?;
 
         let error = match self.ask_queue_type(&pool, queue.name()).await {

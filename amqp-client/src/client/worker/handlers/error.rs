@@ -90,7 +90,7 @@ impl HandlerError {
     /// over, as the HTTP header `Retry-After` asks. A pause of over ten minutes is cut to that.
     ///
     /// If several calls name a pause, the one that ends last holds. A stop ends it at once, and the
-    /// next worker knows nothing of it.
+    /// next worker knows nothing of it. As in any outage, health is not ready meanwhile.
     pub fn unavailable_for(pause: Duration, error: impl Into<BoxError>) -> Self {
         HandlerError {
             error: error.into(),

@@ -130,33 +130,41 @@ impl Outage {
         messages: &[impl AsRef<Delivery>],
         call: impl Fn() -> F,
     ) -> Called<T> {
-        if self.rate_limit.is_some()
-            && let Err(called) = Box::pin(self.wait_for_rate(messages)).await
-        {
-            return called;
-        }
-        if self.ongoing.lock().is_none()
-            && let Some(result) = self.unless_unavailable(messages, call().await)
-        {
+        let may_call = match &self.rate_limit {
+            None => self.is_over(),
+            // The box keeps the task of each message small.
+            Some(_) => match Box::pin(self.may_call(messages, Outage::is_over)).await {
+                Ok(may_call) => may_call,
+                Err(called) => return called,
+            },
+        };
+        if may_call && let Some(result) = self.unless_unavailable(messages, call().await) {
             return Called::AtOnce(result);
         }
-        // The box keeps the task of each message small.
         Box::pin(self.wait_out(messages, call)).await
     }
 
-    /// Fails if the call is not to be made.
-    async fn wait_for_rate<T>(&self, messages: &[impl AsRef<Delivery>]) -> Result<(), Called<T>> {
+    /// Waits for the rate limit, but takes no turn from the probe unless the way `is_free`. Fails if
+    /// the call is never to be made.
+    async fn may_call<T>(
+        &self,
+        messages: &[impl AsRef<Delivery>],
+        is_free: fn(&Outage) -> bool,
+    ) -> Result<bool, Called<T>> {
         let Some(limit) = &self.rate_limit else {
-            return Ok(());
+            return Ok(is_free(self));
         };
-        match limit
-            .admit(&self.stop, || is_any_outstanding(messages))
-            .await
-        {
-            Admission::Granted => Ok(()),
+        let is_needed = || is_any_outstanding(messages) && is_free(self);
+        match limit.admit(&self.stop, is_needed).await {
+            Admission::Granted => Ok(true),
+            Admission::Unneeded if is_any_outstanding(messages) => Ok(false),
             Admission::Unneeded => Err(Called::Gone),
             Admission::Stopped => Err(Called::Stopped(Failed::not_begun())),
         }
+    }
+
+    fn is_over(&self) -> bool {
+        self.ongoing.lock().is_none()
     }
 
     async fn wait_out<T, F: Future<Output = Result<T, Failed>>>(
@@ -207,12 +215,11 @@ impl Outage {
                 if !can_probe() {
                     return Called::Gone;
                 }
-                if let Err(called) = self.wait_for_rate(messages).await {
-                    return called;
-                }
                 // A call from before the outage may have asked for a longer pause.
-                if self.is_paused() {
-                    continue;
+                match self.may_call(messages, |outage| !outage.is_paused()).await {
+                    Ok(true) => {}
+                    Ok(false) => continue,
+                    Err(called) => return called,
                 }
                 match call().await {
                     Err(
@@ -242,12 +249,11 @@ impl Outage {
             if !can_probe() {
                 return Called::Gone;
             }
-            if let Err(called) = self.wait_for_rate(messages).await {
-                return called;
-            }
-            if self.ongoing.lock().is_none()
-                && let Some(result) = self.unless_unavailable(messages, call().await)
-            {
+            let may_call = match self.may_call(messages, Outage::is_over).await {
+                Ok(may_call) => may_call,
+                Err(called) => return called,
+            };
+            if may_call && let Some(result) = self.unless_unavailable(messages, call().await) {
                 return Called::AfterOutage(result);
             }
         }

@@ -14,7 +14,9 @@ const LONGEST_WAIT: Duration = Duration::from_secs(120);
 /// That of RabbitMQ.
 const DEFAULT_CONSUMER_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
-/// A timer fires a millisecond or two late. The next calls make up for at most this much.
+/// A timer fires a millisecond or two late. The next calls make up for a hundredth of the period,
+/// within these bounds.
+const MIN_LATENESS: Duration = Duration::from_millis(2);
 const MAX_LATENESS: Duration = Duration::from_millis(10);
 
 /// The arguments of `Worker::rate_limit`.
@@ -68,7 +70,7 @@ impl RateLimit {
     /// `rate` must have passed [`Rate::most_waiting`].
     pub(in crate::client) fn new(rate: Rate) -> Self {
         // The interval pays for the lateness in advance, so that no period has a call too many.
-        let lateness = (rate.period / 100).min(MAX_LATENESS);
+        let lateness = (rate.period / 100).clamp(MIN_LATENESS, MAX_LATENESS);
         RateLimit {
             interval: rate.period.saturating_add(lateness) / rate.calls + Duration::from_nanos(1),
             lateness,
