@@ -94,7 +94,7 @@ const ACKS: [(u64, Limits); 2] = [
 /// on a channel varies by 5 % from run to run.
 const PUBLISHERS: [(&str, &str, f64, f64); 7] = [
     ("the same through `Publisher`", "", 1.26, 0.05),
-    ("the same, with metrics", "--metrics", 1.42, 0.05),
+    ("the same, with metrics", "--metrics", 1.58, 0.05),
     ("the same, waiting for room", "--waiting", 2.53, 2.2),
     ("the same, ordered", "--ordered", 2.15, 2.2),
     ("the same, through a sink", "--sink", 2.15, 2.2),

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use amqp_client::client::{Delivery, TxDelivery, Verdict};
 use amqp_client::{
-    Binding, Client, Consume, ExchangeDeclare, ExchangeKind, Message, QueueDeclare, QueueType,
-    Topology,
+    Binding, Client, ClientOptions, Consume, ExchangeDeclare, ExchangeKind, Message, QueueDeclare,
+    QueueType, Topology,
 };
 use futures_util::StreamExt;
 
@@ -35,7 +35,9 @@ pub async fn run(
     options: &'static Options,
     meter: &'static Meter,
 ) -> Result<(), Failure> {
-    let client = Client::connect(options.uri().as_str()).await?;
+    // The null broker passes a reply on only within its connection.
+    let connect = ClientOptions::try_from(options.uri())?.publish_beside_consumers();
+    let client = Client::connect(connect).await?;
     client.declare(topology()).await?;
     let window = options.prefetch()?;
     let worker = client.worker(options.source());

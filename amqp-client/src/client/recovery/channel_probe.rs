@@ -7,7 +7,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::api::{Channel, Connection};
 use crate::client::backoff::Backoff;
-use crate::client::options::Role;
+use crate::client::options::{Link, Role};
 use crate::client::session::connections::Connections;
 use crate::client::session::pool::{COUNT_LAG, ChannelBudget, Lack, Probing};
 use crate::config::ConnectOptions;
@@ -19,11 +19,7 @@ pub(super) async fn find_channels(connections: &Connections, connect: &ConnectOp
     let mut backoff = Backoff::slow();
     loop {
         let lack: Lack = budget.lack().await;
-        let has_grown: bool = match connections
-            .options
-            .attempt(connect.clone(), Role::Probe)
-            .await
-        {
+        let has_grown: bool = match open(connections, connect).await {
             Ok(link) => probe(budget, link.connection, lack).await,
             // The broker may allow only one connection.
             Err(_) => {
@@ -47,11 +43,7 @@ pub(super) async fn find_headroom(connections: &Connections, connect: &ConnectOp
     let budget = &connections.channel_budget;
     loop {
         let more = budget.headroom.wanted(|| budget.open_channels()).await;
-        let Ok(link) = connections
-            .options
-            .attempt(connect.clone(), Role::Probe)
-            .await
-        else {
+        let Ok(link) = open(connections, connect).await else {
             budget.headroom.note_trial(None);
             continue;
         };
@@ -66,6 +58,11 @@ pub(super) async fn find_headroom(connections: &Connections, connect: &ConnectOp
         sleep(COUNT_LAG).await;
         budget.headroom.note_trial(found);
     }
+}
+
+async fn open(connections: &Connections, connect: &ConnectOptions) -> Result<Link, Error> {
+    let options = &connections.options;
+    options.attempt(connect.clone(), Role::Probe).await
 }
 
 /// RabbitMQ counts channels late, and lets a burst through. So the last one comes after a pause.

@@ -122,7 +122,8 @@ impl Keeper<'_> {
     /// Ends a window.
     fn next_size(&mut self, handlers: &Handlers, size: u16) -> u16 {
         let shared = &self.first.shared;
-        let (work, traffic) = (handlers.take_work(), shared.take_traffic());
+        let work = handlers.take_work();
+        let traffic = shared.take_traffic();
         let obstacle = handlers
             .obstacle
             .or_else(|| self.find_obstacle(traffic, size));
