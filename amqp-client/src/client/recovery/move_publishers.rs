@@ -24,12 +24,12 @@ pub(super) async fn move_publishers(connections: &Connections, session: &Session
     let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
     loop {
         session.publishers.enter(Place::Moving);
-        let prepared = tokio::select! {
+        let second = tokio::select! {
             biased;
-            prepared = prepare(session) => Some(prepared),
+            second = prepare(session) => second,
             _ = timeout(LONGEST_WAIT, session.publishers.move_ended()) => None,
         };
-        if let Some(Some(second)) = &prepared
+        if let Some(second) = second
             && session.publishers.end_move(Place::OnSecond)
         {
             second.connection.closed().await;
@@ -38,8 +38,7 @@ pub(super) async fn move_publishers(connections: &Connections, session: &Session
         }
 
         session.publishers.end_move(Place::OnMain);
-        let is_still_opening = prepared.is_none() && session.second.pool().is_none();
-        if !is_still_opening {
+        if !session.second.is_opening() {
             sleep(backoff.next()).await;
         }
         while session.second.get().await.is_none() {

@@ -39,8 +39,7 @@ pub(super) async fn tend(parts: &Parts, session: &Session, pool: &Pool, expires:
     let (connection, options) = (&pool.connection, &parts.connections.options);
     let note_blocked = || {
         let mut pools = session.publishing_pools();
-        let is_blocked = |pool: Arc<Pool>| pool.connection.is_open() && pool.blocked().is_some();
-        parts.recorder.blocked(pools.any(is_blocked));
+        parts.recorder.blocked(pools.any(|pool| pool.is_blocked()));
     };
     let (doubt, stall) = (Notify::new(), Notify::new());
     let watch = async {

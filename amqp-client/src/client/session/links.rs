@@ -113,6 +113,10 @@ impl Side {
         }
     }
 
+    pub(in crate::client) fn is_opening(&self) -> bool {
+        matches!(*self.0.borrow(), SideState::Wanted(_))
+    }
+
     /// Opens the connection if necessary. Returns `None` if that fails, or if the session ends.
     pub(in crate::client) async fn get(&self) -> Option<Arc<Pool>> {
         self.wait(|state| matches!(state, SideState::Failed | SideState::Ended))

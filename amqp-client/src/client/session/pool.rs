@@ -157,6 +157,11 @@ impl Pool {
         self.connection.blocked().or_else(|| self.low_disk.reason())
     }
 
+    /// Whether the connection is open, and the broker takes no publishes on it.
+    pub(in crate::client) fn is_blocked(&self) -> bool {
+        self.connection.is_open() && self.blocked().is_some()
+    }
+
     /// Whether a channel can be had without waiting for another one to close.
     pub(in crate::client) fn has_free_channel(&self) -> bool {
         let may_open = || self.connection.open_channels() < self.channel_max();

@@ -305,4 +305,9 @@ async fn a_limit_that_the_broker_has_not_told_costs_no_connection() {
     // The trial is repeated after five minutes.
     let counts = (account.counts().refusals, client.metrics().reconnects);
     assert_eq!(counts, (2, 0));
+
+    let mut subscription = consume(&client, "work").await;
+    keep_busy(&account, &publisher).await;
+    next(&mut subscription).await.ack();
+    assert_eq!(client.metrics().reconnects, 0);
 }

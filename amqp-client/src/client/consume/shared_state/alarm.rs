@@ -60,8 +60,7 @@ impl SharedState {
 
 /// Keeps neither the subscription nor the connection alive.
 async fn resume(shared: Weak<SharedState>, pool: Weak<Pool>) {
-    let is_blocked = |pool: Arc<Pool>| pool.connection.is_open() && pool.blocked().is_some();
-    while shared.strong_count() > 0 && pool.upgrade().is_some_and(is_blocked) {
+    while shared.strong_count() > 0 && pool.upgrade().is_some_and(|pool| pool.is_blocked()) {
         sleep(CHECK_INTERVAL).await;
     }
     if let Some(shared) = shared.upgrade() {

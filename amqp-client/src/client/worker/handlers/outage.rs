@@ -130,22 +130,19 @@ impl Outage {
         messages: &[impl AsRef<Delivery>],
         call: impl Fn() -> F,
     ) -> Called<T> {
-        let may_call = match &self.rate_limit {
-            None => self.is_over(),
-            // The box keeps the task of each message small.
-            Some(_) => match Box::pin(self.may_call(messages, Outage::is_over)).await {
-                Ok(may_call) => may_call,
-                Err(called) => return called,
-            },
+        let may_call = match self.may_call(messages, Outage::is_over).await {
+            Ok(may_call) => may_call,
+            Err(called) => return called,
         };
         if may_call && let Some(result) = self.unless_unavailable(messages, call().await) {
             return Called::AtOnce(result);
         }
+        // The box keeps the task of each message small.
         Box::pin(self.wait_out(messages, call)).await
     }
 
-    /// Waits for the rate limit, but takes no turn from the probe unless the way `is_free`. Fails if
-    /// the call is never to be made.
+    /// Waits for the rate limit. Returns `false`, and uses no turn, if `is_free` says that the outage
+    /// holds the call back. Fails if the call is never to be made.
     async fn may_call<T>(
         &self,
         messages: &[impl AsRef<Delivery>],
@@ -155,7 +152,7 @@ impl Outage {
             return Ok(is_free(self));
         };
         let is_needed = || is_any_outstanding(messages) && is_free(self);
-        match limit.admit(&self.stop, is_needed).await {
+        match Box::pin(limit.admit(&self.stop, is_needed)).await {
             Admission::Granted => Ok(true),
             Admission::Unneeded if is_any_outstanding(messages) => Ok(false),
             Admission::Unneeded => Err(Called::Gone),
