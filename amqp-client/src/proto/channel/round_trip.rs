@@ -46,7 +46,7 @@ impl<P: PublishData> Channel<P> {
     }
 
     /// Makes the next flush fail if the channel has sent something that no reply has covered.
-    pub(super) fn note_loss(&mut self, reason: UsageError, shared: &mut Shared<P>) {
+    pub(in crate::proto) fn note_loss(&mut self, reason: UsageError, shared: &mut Shared<P>) {
         // The commit reports what becomes of a transaction.
         if self.sent.take_unread() && self.may_need_flush() && !matches!(self.mode, Mode::Tx(_)) {
             shared.discard.get_or_insert(reason);

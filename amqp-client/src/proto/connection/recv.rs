@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::output::Writing;
 use super::{Connection, State, index};
-use crate::error::{CloseCause, Closed, HandshakeError, Violation};
+use crate::error::{CloseCause, Closed, HandshakeError, UsageError, Violation};
 use crate::proto::channel::life::{Life, Past, may_be_late};
 use crate::proto::event::{Event, Reply};
 use crate::proto::handshake::Handshake;
@@ -211,7 +211,14 @@ impl<P: PublishData> Connection<P> {
             // server's close-ok, which may never come.
             State::Closing {
                 closed, sent: true, ..
-            } => closed.clone(),
+            } => {
+                // A server that has begun to close ignores what it has not read by then.
+                let reason = UsageError::ConnectionClosed(Arc::new(closed_by_server(close)));
+                for channel in self.channels.iter_mut().flatten() {
+                    channel.note_loss(reason.clone(), &mut self.shared);
+                }
+                closed.clone()
+            }
             State::Handshake { .. }
             | State::Open
             | State::Draining { .. }

@@ -6,6 +6,7 @@ use amqp_broker::Broker;
 use amqp_client::codec::ReplyCode;
 use amqp_client::error::ErrorKind;
 use amqp_client::{Connection, QueueDeclare, Topology};
+use amqp_test_support::account::Account;
 
 use crate::support::*;
 
@@ -115,5 +116,27 @@ async fn a_refused_request_fails_a_flush_only_if_something_came_after_it() {
         assert_eq!(code, expected, "{publish_comes}");
         assert_eq!(broker.queue("work").ready(), 1);
         connection.flush().await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flush_after_a_reconnect_covers_the_old_second_connection() {
+    // The broker either crosses the client's close with its own, or never answers it.
+    for crosses in [true, false] {
+        let account = Account::with_channels(usize::MAX).await;
+        let client = connect(account.options().separate_connections()).await;
+        let plain = client.fire_and_forget();
+        plain.publish("", "work", message("tea")).await.unwrap();
+        client.flush().await.unwrap();
+
+        let [main, second] = account.broker.clients().try_into().unwrap();
+        second.stop_reading();
+        plain.publish("", "work", message("milk")).await.unwrap();
+        reconnected(&client, || main.cut()).await;
+        if crosses {
+            second.close(ReplyCode::CONNECTION_FORCED, "shutdown");
+        }
+        client.flush().await.unwrap_err();
+        assert_eq!(account.broker.queue("work").ready(), 1);
     }
 }
