@@ -41,6 +41,7 @@ impl Parts {
             recorder: recorder.clone(),
             subscriptions: Registry::default(),
             open_consumers: watch::Sender::new(()),
+            gets_pause: Arc::default(),
             late_settlements: AtomicU64::new(0),
         });
         Parts {

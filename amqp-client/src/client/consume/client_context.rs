@@ -7,6 +7,7 @@ use amqp_codec::{MethodId, ShortStr};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::alarm::AlarmPause;
 use super::shared_state::{Registry, SharedState};
 use super::state::replacement_plan;
 use crate::boxed::SyncBoxed;
@@ -35,6 +36,7 @@ pub(in crate::client) struct ClientContext {
     /// Each task that owns a consumer holds a receiver, until the consumer has ended and its deliveries are settled or
     /// dropped, or until a stop has waited for that in vain.
     pub(in crate::client) open_consumers: watch::Sender<()>,
+    pub(in crate::client) gets_pause: Arc<AlarmPause>,
     /// The number of deliveries that were settled after the broker had taken them back.
     pub(in crate::client) late_settlements: AtomicU64,
 }

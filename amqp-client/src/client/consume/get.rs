@@ -19,7 +19,7 @@ use crate::api::{Acker, Channel, Consume};
 use crate::client::session::connections::Handle;
 use crate::client::session::pool::{GetCall, GetChannel, Pool};
 use crate::client::topology::facts::Fact;
-use crate::error::{Error, ErrorKind, UsageError};
+use crate::error::{Error, ErrorKind, Operation, UsageError};
 
 /// One use of the shared channel.
 type Share = Arc<GetChannel>;
@@ -34,6 +34,11 @@ pub(in crate::client) async fn get(
     let _use = client.topology.use_queue(queue);
     if client.topology.states_stream(&consume) == Fact::Yes {
         return Err(UsageError::NotForStreams(MethodId::BASIC_GET).into());
+    }
+    if client.gets_pause.is_on() {
+        let deadline = client.options.call_deadline();
+        let ended = Box::pin(tokio::time::timeout(deadline, client.gets_pause.end())).await;
+        ended.map_err(|_| Error::timeout(Operation::Reply(MethodId::BASIC_GET), deadline))?;
     }
     end::wait_for_dropped(client, queue).await;
     let reading = &(MethodId::BASIC_GET, queue.clone());

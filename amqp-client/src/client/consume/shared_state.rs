@@ -1,7 +1,6 @@
 //! Keeps the [state](super::state) of a subscription under one lock, which its task, its reader and
 //! its deliveries share. Passes each event to that state, and wakes whom the state names.
 
-mod alarm;
 mod held_back;
 mod lane;
 mod registry;
@@ -14,15 +13,16 @@ use amqp_codec::ShortStr;
 use futures_util::task::AtomicWaker;
 use tokio::sync::Notify;
 
-use self::alarm::Alarm;
 pub(super) use self::held_back::Counted;
 pub(super) use self::lane::Lane;
 pub(in crate::client) use self::registry::Registry;
 pub(super) use self::source::{Inlet, Source, Unsaved, counts_returns};
+use super::alarm::AlarmPause;
 use super::handlers::Handlers;
 use super::state::{Arrivals, Cause, Event, SubscriptionState, Trigger, Wake, WhoAcks};
 use crate::api::{Consume, Consumer};
 use crate::client::metrics::labels::Label;
+use crate::client::session::pool::Pool;
 use crate::client::topology::facts::{Fact, QueueFacts};
 use crate::error::{Closed, Error};
 use crate::mutex::Mutex;
@@ -46,7 +46,7 @@ pub(in crate::client) struct SharedState {
     /// Is set if a worker leaves its prefetch to the subscription.
     pub(super) handlers: Option<Arc<Handlers>>,
     pub(super) label: Label,
-    pub(super) alarm: Alarm,
+    alarm: Arc<AlarmPause>,
     /// Is held while a worker requeues messages that the unread ones must not overtake.
     pub(super) requeuing: tokio::sync::Mutex<()>,
     locked: Mutex<Locked>,
@@ -113,7 +113,7 @@ impl SharedState {
             acks,
             handlers,
             label,
-            alarm: Alarm::default(),
+            alarm: Arc::default(),
             requeuing: tokio::sync::Mutex::default(),
             locked: Mutex::new(locked),
             changed: Notify::new(),
@@ -190,7 +190,7 @@ impl SharedState {
         if let Some(interruption) = interruption.take() {
             return Next::Interrupted(interruption);
         }
-        if self.alarm.is_paused() {
+        if self.alarm.is_on() {
             return Next::Wait;
         }
 
@@ -253,6 +253,16 @@ impl SharedState {
         if wake == Wake::Everybody {
             self.changed.notify_waiters();
         }
+    }
+
+    /// Hands out no deliveries while the broker blocks `pool`.
+    pub(super) fn pause_in_alarm(self: &Arc<Self>, pool: &Arc<Pool>) {
+        let shared = Arc::downgrade(self);
+        self.alarm.begin(pool, move || {
+            if let Some(shared) = shared.upgrade() {
+                shared.wake(Wake::Everybody);
+            }
+        });
     }
 
     /// Makes `source` the current consumer.

@@ -32,6 +32,8 @@ struct State {
     blocked_since: Option<Instant>,
     /// The last time in which one publish after the other has ended without an answer.
     unanswered: Option<Range<Instant>>,
+    /// When a publish has last ended without an answer, however soon.
+    last_unanswered: Option<Instant>,
 }
 
 /// The confirm latencies of the current and the previous [`PERIOD`].
@@ -75,6 +77,7 @@ impl Recorder {
                 recent,
                 blocked_since: None,
                 unanswered: None,
+                last_unanswered: None,
             }),
             export: export.map(Box::new),
         }
@@ -124,6 +127,10 @@ impl Recorder {
     /// Returns since when a publish has waited, together with those that gave up before it.
     pub(in crate::client) fn waiting_since(&self, began: Instant) -> Instant {
         self.state.lock().waiting_since(began)
+    }
+
+    pub(in crate::client) fn has_unanswered_since(&self, since: Instant) -> bool {
+        self.state.lock().last_unanswered >= Some(since)
     }
 
     /// Counts a new publish as in flight until it [ends](Publishing::end).
@@ -290,6 +297,7 @@ impl State {
 
     #[cold]
     fn record_unanswered(&mut self, began: Instant, time: Duration) {
+        self.last_unanswered = self.last_unanswered.max(Some(began + time));
         if time >= SHORTEST_WAIT {
             self.unanswered = Some(self.waiting_since(began)..began + time);
         }

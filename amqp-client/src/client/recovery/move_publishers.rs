@@ -9,10 +9,7 @@ use crate::client::backoff::Backoff;
 use crate::client::session::connections::Connections;
 use crate::client::session::links::Session;
 use crate::client::session::pool::Pool;
-use crate::client::session::publishers::Place;
-
-/// No publish waits longer for a move.
-const LONGEST_WAIT: Duration = Duration::from_secs(1);
+use crate::client::session::publishers::{LONGEST_WAIT, Place};
 
 /// A refused attempt is logged at both ends, and may take a connection that another program needs.
 /// Any other attempt holds up the publishes.

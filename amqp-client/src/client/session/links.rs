@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::pool::Pool;
-use super::publishers::{Place, Publishers};
+use super::publishers::{DEADLINE_PARTS, Place, Publishers};
 use super::watched::Watched;
 use crate::api::Connection;
 
@@ -79,7 +79,7 @@ impl Session {
                 (Place::OnMain | Place::Nowhere, _) => return None,
                 (Place::OnSecond, _) if second.is_some() => return second,
                 (Place::Moving, Some(deadline)) => {
-                    let limit = deadline.saturating_duration_since(Instant::now()) / 4;
+                    let limit = deadline.saturating_duration_since(Instant::now()) / DEADLINE_PARTS;
                     if timeout(limit, changed).await.is_err() {
                         self.publishers.end_move(Place::OnMain);
                     }

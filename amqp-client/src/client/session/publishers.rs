@@ -12,8 +12,15 @@
 //! ```
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use super::watched::Watched;
+
+/// No publish waits longer for a move.
+pub(in crate::client) const LONGEST_WAIT: Duration = Duration::from_secs(1);
+
+/// A move may take one in so many parts of the time that a publish has.
+pub(in crate::client) const DEADLINE_PARTS: u32 = 4;
 
 /// Whether a client has ever had a consumer, and a publisher.
 #[derive(Clone, Copy, Default, PartialEq)]

@@ -46,7 +46,9 @@ async fn publishing_pool(commit: &Commit<'_>, until: Instant) -> Result<Arc<Pool
     let client = commit.client();
     let pool = timeout_at(
         until,
-        client.connections.pool(commit.publisher.options.route),
+        client
+            .connections
+            .pool_in_time(commit.publisher.options.route, Some(until)),
     )
     .await;
     let no_connection = || CommitError::not_sent(Error::other(client.why_no_connection()));

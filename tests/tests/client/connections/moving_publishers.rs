@@ -325,6 +325,69 @@ async fn a_relay_that_cannot_publish_in_an_alarm_keeps_its_backlog() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_relay_that_filters_or_gets_rejects_only_one_message_in_an_alarm() {
+    for gets in [false, true] {
+        let account = unlimited().await;
+        let broker = &account.broker;
+        (0..300).for_each(|number| assert!(broker.queue("work").put(number.to_string())));
+        let client = connect(account.options()).await;
+        let queue = if gets { "empty" } else { "work" };
+        let mut subscription = consume(&client, queue).await;
+        let publisher = client.publisher().deadline(50 * MS);
+        client
+            .declare(Topology::new().work_queue("out"))
+            .await
+            .unwrap();
+        sleep(SECOND).await;
+
+        broker.block("low on memory");
+        let relay = async {
+            loop {
+                let order = match gets {
+                    true => client.get("work").await.ok().flatten(),
+                    false => subscription.next().await,
+                };
+                let Some(order) = order else {
+                    sleep(SECOND).await;
+                    continue;
+                };
+                let is_done = number(order.body()).is_multiple_of(2)
+                    || publisher.publish("", "out", message("tea")).await.is_ok();
+                let _ = if is_done { order.ack() } else { order.reject() };
+            }
+        };
+        let alarm = async {
+            sleep(100 * SECOND).await;
+            broker.unblock();
+            sleep(10 * SECOND).await;
+        };
+        tokio::select! {
+            () = relay => unreachable!(),
+            () = alarm => {}
+        }
+        assert_eq!(client.metrics().rejected, 1, "{gets}");
+        assert_eq!(client.metrics().delivered, 300, "{gets}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_ordered_publisher_with_a_short_deadline_is_not_stopped_by_the_move() {
+    let account = unlimited().await;
+    let client = connect(account.options()).await;
+    let _slow = account.broker.on_publish("empty").delay(100 * MS).always();
+    let publisher = client.publisher().deadline(150 * MS).ordered();
+    let ticks = stream::iter(0..100).then(async |_| sleep(10 * MS).await);
+    let publishes = ticks.map(|()| publisher.publish("", "empty", message("tea")));
+    let publishes = publishes.buffer_unordered(100);
+    let succeed = publishes.for_each(async |outcome| drop(outcome.unwrap()));
+    let subscribe = async {
+        sleep(305 * MS).await;
+        consume(&client, "work").await
+    };
+    let _work = tokio::join!(succeed, subscribe);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_consumer_with_some_bad_messages_goes_on_in_an_alarm() {
     let account = unlimited().await;
     let broker = &account.broker;
@@ -337,11 +400,12 @@ async fn a_consumer_with_some_bad_messages_goes_on_in_an_alarm() {
         .publish("", "empty", message("tea"))
         .await
         .unwrap_err();
+    sleep(MS).await;
 
     for number in 0..1000 {
         let delivery = timeout(SECOND, work.next()).await.unwrap().unwrap();
-        match number % 10 {
-            9 => delivery.ack(),
+        match number % 20 {
+            19 => delivery.ack(),
             _ => delivery.reject(),
         };
     }
