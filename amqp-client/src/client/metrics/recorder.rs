@@ -358,7 +358,7 @@ impl Publishing<'_> {
     }
 
     /// Like [`end`](Self::end), for a caller that has read the clock.
-    #[inline]
+    #[inline(always)]
     pub(in crate::client) fn end_after(&mut self, time: Duration, ending: PublishEnding) {
         if std::mem::replace(&mut self.has_ended, true) {
             return;
