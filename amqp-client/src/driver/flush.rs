@@ -73,6 +73,10 @@ impl Shared {
         }
     }
 
+    pub(crate) fn may_lose_frames(&self) -> bool {
+        self.read(|state| state.conn.may_lose_frames())
+    }
+
     /// Whether an open channel could send a request at once.
     pub(crate) fn has_channel_at_rest(&self) -> bool {
         self.read(|state| state.conn.channels_to_ask().any(|(_, is_busy)| !is_busy))

@@ -56,8 +56,8 @@ impl Sent {
         self.unread_before_request || self.unread_after_request
     }
 
-    /// Returns whether a plain publish or a settlement may be unread, and forgets it.
-    pub(super) fn take_unread(&mut self) -> bool {
-        take(&mut self.unread_before_request) | take(&mut self.unread_after_request)
+    pub(super) fn forget_unread(&mut self) {
+        self.unread_before_request = false;
+        self.unread_after_request = false;
     }
 }

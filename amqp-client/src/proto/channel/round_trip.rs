@@ -45,12 +45,17 @@ impl<P: PublishData> Channel<P> {
         }
     }
 
-    /// Makes the next flush fail if the channel has sent something that no reply has covered.
+    /// Whether the channel has sent something that no reply has covered, and no commit will.
+    pub(in crate::proto) fn may_lose_frames(&self) -> bool {
+        self.sent.has_unread() && self.may_need_flush() && !matches!(self.mode, Mode::Tx(_))
+    }
+
+    /// Makes the next flush fail if the channel [may lose frames](Self::may_lose_frames).
     pub(in crate::proto) fn note_loss(&mut self, reason: UsageError, shared: &mut Shared<P>) {
-        // The commit reports what becomes of a transaction.
-        if self.sent.take_unread() && self.may_need_flush() && !matches!(self.mode, Mode::Tx(_)) {
+        if self.may_lose_frames() {
             shared.discard.get_or_insert(reason);
         }
+        self.sent.forget_unread();
     }
 
     /// Starts a round trip if acked publishes need one.

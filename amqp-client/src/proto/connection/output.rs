@@ -72,6 +72,12 @@ impl<P: PublishData> Connection<P> {
         Ok(used.map(|channel| channel.id).collect())
     }
 
+    /// Whether the end of the connection could still make a flush fail.
+    pub(crate) fn may_lose_frames(&self) -> bool {
+        let mut channels = self.channels.iter().flatten();
+        self.shared.discard.is_some() || channels.any(|channel| channel.may_lose_frames())
+    }
+
     pub(crate) fn take_discard(&mut self) -> Option<UsageError> {
         self.shared.discard.take()
     }

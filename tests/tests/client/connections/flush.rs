@@ -140,3 +140,19 @@ async fn a_flush_after_a_reconnect_covers_the_old_second_connection() {
         assert_eq!(account.broker.queue("work").ready(), 1);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_flush_does_not_wait_for_an_old_second_connection_with_only_confirmed_publishes() {
+    let account = Account::with_channels(usize::MAX).await;
+    let client = connect(account.options()).await;
+    let _subscription = consume(&client, "empty").await;
+    let publisher = client.publisher();
+    publisher.publish("", "work", message("tea")).await.unwrap();
+
+    let [main, second] = account.broker.clients().try_into().unwrap();
+    second.stop_reading();
+    reconnected(&client, || main.cut()).await;
+    let began = tokio::time::Instant::now();
+    client.flush().await.unwrap();
+    assert_eq!(began.elapsed().as_secs(), 0);
+}
