@@ -46,7 +46,7 @@ pub(in crate::client) struct SharedState {
     /// Is set if a worker leaves its prefetch to the subscription.
     pub(super) handlers: Option<Arc<Handlers>>,
     pub(super) label: Label,
-    alarm: Arc<AlarmPause>,
+    pub(super) alarm: Arc<AlarmPause>,
     /// Is held while a worker requeues messages that the unread ones must not overtake.
     pub(super) requeuing: tokio::sync::Mutex<()>,
     locked: Mutex<Locked>,

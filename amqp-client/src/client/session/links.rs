@@ -77,7 +77,10 @@ impl Session {
             let second = self.second.pool().filter(|pool| pool.connection.is_open());
             match (place, deadline) {
                 (Place::OnMain | Place::Nowhere, _) => return None,
-                (Place::OnSecond, _) if second.is_some() => return second,
+                (Place::OnSecond, _) if second.is_some() => {
+                    self.publishers.note_use_of_second();
+                    return second;
+                }
                 (Place::Moving, Some(deadline)) => {
                     let limit = deadline.saturating_duration_since(Instant::now()) / DEADLINE_PARTS;
                     if timeout(limit, changed).await.is_err() {

@@ -45,12 +45,22 @@ pub(in crate::client) struct Publishers {
     pub(super) place: Watched<Place>,
     /// Spares each publish on the main connection the lock of `place`.
     has_left_main: AtomicBool,
+    /// Whether a publish has taken the second connection. Otherwise only a worker can have blocked it.
+    have_used_second: AtomicBool,
 }
 
 impl Publishers {
     #[inline]
     pub(super) fn are_on_main(&self) -> bool {
         !self.has_left_main.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn have_used_second(&self) -> bool {
+        self.have_used_second.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn note_use_of_second(&self) {
+        self.have_used_second.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn are_on_second(&self) -> bool {

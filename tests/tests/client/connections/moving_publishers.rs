@@ -388,26 +388,42 @@ async fn an_ordered_publisher_with_a_short_deadline_is_not_stopped_by_the_move()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_consumer_with_some_bad_messages_goes_on_in_an_alarm() {
-    let account = unlimited().await;
-    let broker = &account.broker;
-    (0..1000).for_each(|_| assert!(broker.queue("work").put("tea")));
-    let client = connect(account.options()).await;
-    let mut work = consume(&client, "work").await;
-    broker.block("low on memory");
-    let publisher = client.publisher().deadline(SECOND);
-    publisher
-        .publish("", "empty", message("tea"))
-        .await
-        .unwrap_err();
-    sleep(MS).await;
+async fn a_consumer_goes_on_in_an_alarm_until_its_tenth_reject_beside_a_publisher() {
+    // Whether the publisher is used, the distance between bad messages, and how many are handled.
+    for (publishes, bad, expected) in [(true, 101, 1000), (true, 2, 20), (false, 1, 1000)] {
+        let account = unlimited().await;
+        let broker = &account.broker;
+        (0..1000).for_each(|_| assert!(broker.queue("work").put("tea")));
+        let client = connect(account.options()).await;
+        let mut work = consume(&client, "work").await;
+        let publisher = client.publisher().deadline(SECOND);
+        let topology = Topology::new().work_queue("jobs");
+        client.declare(topology).await.unwrap();
+        let worker = client
+            .worker("jobs")
+            .run(async |_| Err::<(), _>("no"), pending());
+        let _worker = tokio::spawn(worker);
+        sleep(SECOND).await;
 
-    for number in 0..1000 {
-        let delivery = timeout(SECOND, work.next()).await.unwrap().unwrap();
-        match number % 20 {
-            19 => delivery.ack(),
-            _ => delivery.reject(),
-        };
+        // The copy for a retry blocks the second connection too.
+        broker.block("low on memory");
+        broker.queue("jobs").put("tea");
+        if publishes {
+            let publish = publisher.publish("", "empty", message("tea"));
+            publish.await.unwrap_err();
+        }
+        sleep(SECOND).await;
+        assert!(!client.health().is_ready());
+
+        let mut handled = 0;
+        while let Ok(Some(delivery)) = timeout(SECOND, work.next()).await {
+            handled += 1;
+            match handled % bad {
+                0 => delivery.reject(),
+                _ => delivery.ack(),
+            };
+        }
+        assert_eq!(handled, expected, "{publishes} {bad}");
     }
 }
 
