@@ -39,10 +39,11 @@ impl Version {
 
 /// The series that `scripts/setup` installs only when they are named, each with the version whose
 /// settings and commands it takes.
-pub(super) const OPTIONAL: [(&str, Version); 3] = [
+pub(super) const OPTIONAL: [(&str, Version); 4] = [
     ("3.13", Version::V4_0),
     ("4.1", Version::V4_0),
     ("4.2", Version::V4_0),
+    ("4.4", Version::V4_3),
 ];
 
 impl fmt::Display for Version {
