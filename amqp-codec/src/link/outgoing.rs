@@ -213,6 +213,12 @@ impl Backlog {
         self.pieces.is_empty()
     }
 
+    /// The number of bytes that wait in the backlog.
+    #[cfg(feature = "server")]
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Appends encoded frames. Frames with a `mark` start a new piece, so that `pump` can report their offset.
     fn push_frames(&mut self, mark: Option<u64>, frames: &[u8]) {
         self.bytes += frames.len();

@@ -5,6 +5,7 @@ use std::vec::Vec;
 
 use super::confirms::Confirms;
 use super::consumers::Consumers;
+use super::pending_replies::PendingReplies;
 use super::unsettled::{Taken, Unsettled};
 use super::{ChannelEnded, ChannelId, Event, Outcome, Publish};
 use crate::link::{Backlog, Outgoing};
@@ -35,6 +36,7 @@ pub(super) struct Channel<D> {
     /// The last method. If the broker closes the channel, channel.close names it.
     pub(super) method: MethodId,
     pub(super) backlog: Backlog,
+    pub(super) pending_replies: PendingReplies,
     /// The client's close, while it waits for the broker's answer.
     pub(super) closing: Option<ChannelEnded>,
 }
@@ -99,6 +101,7 @@ impl<D> Channel<D> {
             last_queue: ShortStr::EMPTY,
             method: MethodId::CHANNEL_OPEN,
             backlog: Backlog::default(),
+            pending_replies: PendingReplies::default(),
             closing: None,
         }
     }

@@ -11,6 +11,7 @@ use bytes::Buf;
 use super::channel::{Channel, Request, Slot, put};
 use super::fault::Fault;
 use super::ledger::Ledger;
+use super::pending_replies::{LastBatch, reading_limit};
 use super::read_ahead::ReadAhead;
 use super::{ChannelEnded, ChannelId, Config, ConsumerId, Ended, Event, Quirk};
 use crate::link::handshake::ServerHandshake;
@@ -63,6 +64,8 @@ pub struct Connection<D> {
     /// The number of bytes received until the last poll.
     received: u64,
     handshake: ServerHandshake,
+    /// connection.tune has been sent.
+    has_proposed_tune: bool,
     /// The client has sent connection.open, so the handshake has all its values.
     has_negotiated: bool,
     channels: BTreeMap<u16, Slot<D>>,
@@ -75,6 +78,7 @@ pub struct Connection<D> {
     blocked: Option<Blocked>,
     counts: Counts,
     outgoing: Outgoing,
+    last_batch: LastBatch,
     /// Channels with confirms that were not sent yet.
     confirming: BTreeSet<u16>,
     /// A consumer waits for room in the output. Atomic, because [`has_room`](Self::has_room) sets
@@ -170,6 +174,7 @@ impl<D> Connection<D> {
             now,
             received: 0,
             handshake: config.handshake(),
+            has_proposed_tune: false,
             has_negotiated: false,
             channels: BTreeMap::new(),
             last_serial: 0,
@@ -177,7 +182,8 @@ impl<D> Connection<D> {
             request: None,
             blocked: None,
             counts: Counts::default(),
-            outgoing: Outgoing::new(config.output_max, config.output_max),
+            outgoing: Outgoing::new(config.output_max, reading_limit(&config)),
+            last_batch: LastBatch::Written,
             confirming: BTreeSet::new(),
             is_starved: AtomicBool::new(false),
             reserved: Ledger::new(),
@@ -244,6 +250,7 @@ impl<D> Connection<D> {
             if self.phase == Phase::Ended && is_late {
                 *written = Batch::new();
             } else if written.has_remaining() {
+                self.last_batch = LastBatch::Unfinished;
                 return;
             }
         }
@@ -255,11 +262,15 @@ impl<D> Connection<D> {
         let mut turn = self.outgoing.first_turn();
         while let Some(number) = turn {
             if let Some(channel) = open(&mut self.channels, number) {
+                let before = channel.backlog.bytes();
                 self.outgoing.pump(number, &mut channel.backlog, |_, _| {});
+                let pumped = before.saturating_sub(channel.backlog.bytes());
+                channel.pending_replies.pumped(pumped);
             }
             turn = self.outgoing.next_turn();
         }
         self.outgoing.hand_out(written);
+        self.forget_written_replies();
         self.outgoing.bodies_to_drop().clear();
         self.told_of_output = false;
         if written.has_remaining() {
@@ -270,6 +281,17 @@ impl<D> Connection<D> {
             }
         }
         self.wake_starved();
+    }
+
+    fn forget_written_replies(&mut self) {
+        self.last_batch = LastBatch::Written;
+        if self.config.imitates(Quirk::LimitsPendingReplies) {
+            for slot in self.channels.values_mut() {
+                if let Slot::Open(channel) = slot {
+                    channel.pending_replies.handed_out();
+                }
+            }
+        }
     }
 
     /// Whether to read from the transport. False while the client is blocked, does not read replies, or sends frames

@@ -185,6 +185,7 @@ mod fault;
 mod feature;
 mod ledger;
 mod message;
+mod pending_replies;
 mod quirk;
 mod read_ahead;
 mod stored;

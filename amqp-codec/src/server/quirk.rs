@@ -25,4 +25,12 @@ pub enum Quirk {
     ChannelPrefetchHoldsNoAck,
     /// A heartbeat on a channel other than 0 gets 505 instead of 501.
     HeartbeatOnChannelIsUnexpected,
+    /// A refused connection.tune-ok gets connection.close with 530. Otherwise the connection ends
+    /// without a close.
+    ClosesAtRefusedTune,
+    /// A method closes the connection with 506 while too many replies of its channel wait to be
+    /// written: 4,000, or the larger of 32 MiB and twice `message_max`. Deliveries and returns do
+    /// not count. The connection goes on reading until the replies of all channels have eight
+    /// times that size, whatever `output_max` is.
+    LimitsPendingReplies,
 }

@@ -50,6 +50,7 @@ impl<D> Connection<D> {
             let backlog = &mut open.backlog;
             self.outgoing
                 .frames(backlog, |buf| put_any(number, reply, buf));
+            open.pending_replies.add(&self.config, backlog, 0);
         }
         match id {
             MethodId::TX_COMMIT_OK => self.commit(channel),
@@ -148,6 +149,11 @@ impl<D> Connection<D> {
             ..Default::default()
         };
         send_owed(&mut self.outgoing, &self.config, channel, &get_ok, message);
+        let properties = message.raw_properties().as_bytes().len();
+        let bytes = properties.saturating_add(message.body().len());
+        channel
+            .pending_replies
+            .add(&self.config, &channel.backlog, bytes);
         if request.no_ack {
             return Delivered::Settled(keep);
         }

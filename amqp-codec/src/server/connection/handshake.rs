@@ -4,14 +4,16 @@
 
 use std::borrow::ToOwned;
 use std::format;
-use std::string::ToString;
+use std::string::{String, ToString};
 
 use super::sending::put_any;
 use super::{Connection, Phase, put};
+use crate::frame::FRAME_MIN_SIZE;
 use crate::link::handshake::{Negotiated, ServerStep};
 use crate::link::{Input, InputFrame};
+use crate::server::fault::Fault;
 use crate::server::{Decision, Ended, Event, Login, Quirk};
-use crate::{Frame, Method, ProtocolHeader, connection};
+use crate::{Frame, Method, MethodId, ProtocolHeader, ReplyCode, connection};
 
 impl<D> Connection<D> {
     /// Answers the client's protocol header. False if it has not arrived.
@@ -36,6 +38,13 @@ impl<D> Connection<D> {
                 channel: 0,
                 method: Method::ConnectionClose(close),
             } => self.closed_by_client(close),
+            InputFrame::Method {
+                channel: 0,
+                method: Method::ConnectionTuneOk(tune_ok),
+            } if let Some(text) = self.tune_refusal(*tune_ok) => {
+                let fault = Fault::new(ReplyCode::NOT_ALLOWED, text);
+                self.close(MethodId::CONNECTION_TUNE_OK, &fault);
+            }
             InputFrame::Method { channel: 0, method } => {
                 self.handshake.receive(&Frame::Method {
                     channel: 0,
@@ -79,6 +88,39 @@ impl<D> Connection<D> {
                 Err(error) => return self.end(Ended::InvalidHandshake(error.to_string())),
             }
         };
+    }
+
+    /// Why the answer is refused, in RabbitMQ's words, if the client is to be told.
+    fn tune_refusal(&self, tune_ok: connection::TuneOk) -> Option<String> {
+        let config = &self.config;
+        let is_expected = self.has_proposed_tune && self.phase == Phase::Handshake;
+        if !is_expected || !config.imitates(Quirk::ClosesAtRefusedTune) {
+            return None;
+        }
+
+        let frame_min = config.frame_min.max(FRAME_MIN_SIZE);
+        let (field, value, max) = match tune_ok.frame_max {
+            value if (1..frame_min).contains(&value) => {
+                return Some(format!(
+                    "negotiated frame_max = {value} is lower than the minimum allowed value ({frame_min})"
+                ));
+            }
+            value if exceeds(value, config.frame_max) => ("frame_max", value, config.frame_max),
+            _ => (
+                "channel_max",
+                tune_ok.channel_max.into(),
+                config.channel_max.into(),
+            ),
+        };
+        let remark = match (field, value) {
+            ("channel_max", 0) => " (no limit)",
+            _ => "",
+        };
+        exceeds(value, max).then(|| {
+            format!(
+                "negotiated {field} = {value}{remark} is higher than the maximum allowed value ({max})"
+            )
+        })
     }
 
     fn apply(&mut self, tune_ok: connection::TuneOk) {
@@ -126,6 +168,11 @@ impl<D> Connection<D> {
     }
 }
 
+/// Whether a limit is above the proposed one. For both, 0 means no limit.
+fn exceeds(limit: u32, proposed: u32) -> bool {
+    proposed != 0 && (limit == 0 || limit > proposed)
+}
+
 /// Commands of the handshake.
 impl<D> Connection<D> {
     /// The limits, the heartbeat interval, the mechanism, the virtual host and the client's properties. `None` until
@@ -138,6 +185,7 @@ impl<D> Connection<D> {
     pub fn accept_login(&mut self) {
         if self.phase == Phase::LoginDecision {
             self.handshake.accept();
+            self.has_proposed_tune = true;
             self.resume(Phase::Handshake);
             self.to_poll = true;
         }
@@ -163,7 +211,7 @@ impl<D> Connection<D> {
             self.ending = Some(ended);
             self.fail(
                 super::ChannelId::CONNECTION,
-                crate::ReplyCode::ACCESS_REFUSED,
+                ReplyCode::ACCESS_REFUSED,
                 reason,
             );
         } else {

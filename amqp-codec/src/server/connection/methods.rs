@@ -75,23 +75,29 @@ impl<D> Connection<D> {
         frame: InputFrame<'_>,
         source: Option<&bytes::Bytes>,
     ) -> Result<(), Fault> {
+        let config = &*self.config;
+        let last_batch = self.last_batch;
+        let begin = |channel: &mut Channel<D>, method: MethodId| {
+            channel.assembler.expect_method()?;
+            channel.method = method;
+            channel.pending_replies.check(config, last_batch)
+        };
         match self.channels.get_mut(&number) {
             Some(Slot::Open(channel)) => match frame {
                 InputFrame::Method { method, .. } => {
-                    channel.assembler.expect_method()?;
-                    channel.method = method.id();
-                    self.method(number, method)
+                    begin(channel, method.id())?;
+                    self.method(number, method)?;
+                    self.count_own_reply(number, method);
+                    Ok(())
                 }
                 InputFrame::Ack { tag, multiple, .. } => {
-                    channel.assembler.expect_method()?;
-                    channel.method = MethodId::BASIC_ACK;
+                    begin(channel, MethodId::BASIC_ACK)?;
                     self.settle(number, tag, multiple, Outcome::Acked)
                 }
                 InputFrame::Content {
                     method, content, ..
                 } => {
-                    channel.assembler.expect_method()?;
-                    channel.method = method.id();
+                    begin(channel, method.id())?;
                     match method {
                         Method::BasicPublish(publish) => {
                             self.whole_publish(number, publish, content)
@@ -119,6 +125,20 @@ impl<D> Connection<D> {
                     "expected 'channel.open'",
                 )),
             },
+        }
+    }
+
+    /// Counts the reply to this method, if the connection has given one without the broker.
+    fn count_own_reply(&mut self, number: u16, method: &Method<'_>) {
+        if self.config.imitates(Quirk::LimitsPendingReplies)
+            && !method.id().replies().is_empty()
+            && !method.no_wait()
+            && let Some(channel) = open(&mut self.channels, number)
+            && channel.request.is_none()
+        {
+            channel
+                .pending_replies
+                .add(&self.config, &channel.backlog, 0);
         }
     }
 

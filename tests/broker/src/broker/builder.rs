@@ -85,6 +85,9 @@ impl Builder {
 
     /// Sets the properties and limits of connections, such as heartbeat, frame size and number of channels. By default those
     /// of [`Config`], and the mechanism `ANONYMOUS`, which logs in as `guest`.
+    ///
+    /// A `channel_max` of 2,047, the default of `Config`, stands for the default of the version,
+    /// which is 256 as [`Version::V4_4`]. To raise that limit, choose another number, such as 2,048.
     pub fn config(mut self, config: Config) -> Self {
         self.config = config;
         self

@@ -280,6 +280,9 @@ fn with_compatibility(
         config.quirks.push(Quirk::QosIgnoresGlobal);
     }
     config.frame_min = config.frame_min.max(version.rules().frame_min);
+    if config.channel_max == Config::default().channel_max {
+        config.channel_max = version.rules().channel_max;
+    }
     let properties = &mut config.server_properties;
     if properties.get_str("product") == Some(env!("CARGO_PKG_NAME")) {
         match version.rules().behaves_like {

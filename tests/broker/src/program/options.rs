@@ -16,9 +16,9 @@ Arguments:
   [ADDRESS]  HOST:PORT, or a PORT of 127.0.0.1. Port 0 is a free port [default: 5672]
 
 Options:
-      --rabbitmq <VERSION>   Behave like RabbitMQ 4.0 or 4.3 [default: 4.0]
-      --permit <FEATURE>     Permit what 4.3 denies: transient_nonexcl_queues, global_qos or
-                             queue_master_locator. May be repeated
+      --rabbitmq <VERSION>   Behave like RabbitMQ 4.0, 4.3 or 4.4 [default: 4.0]
+      --permit <FEATURE>     Permit what 4.3 and 4.4 deny: transient_nonexcl_queues,
+                             global_qos or queue_master_locator. May be repeated
       --like <BROKER>        Play some differences of lavinmq or robustmq instead
       --definitions <FILE>   Load an export of RabbitMQ. May be repeated
       --virtual-host <NAME>  Where the export of a single virtual host goes

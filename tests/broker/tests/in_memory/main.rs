@@ -10,4 +10,5 @@ mod exchanges;
 mod other_brokers;
 mod outages;
 mod publishes;
+mod rabbitmq_4_4;
 mod shared_prefetch;

@@ -39,7 +39,7 @@ async fn mistakes_end_the_program_with_their_cause() {
             "invalid option '--definition'",
         ),
         ("0 0", 2, "unexpected argument \"0\""),
-        ("0 --rabbitmq 3.10", 2, "4.0 or 4.3"),
+        ("0 --rabbitmq 3.10", 2, "4.0, 4.3 or 4.4"),
         (
             "0 --rabbitmq 4.0 --rabbitmq=4.3",
             2,

@@ -37,12 +37,14 @@ enum Values {
     Flag,
     Text,
     DeadLetterKey,
+    PlacementTag,
     Age,
     Offset,
 }
 
 /// Milliseconds, up to ten years.
 const TIME_MAX: i64 = 315_360_000_000;
+const INITIAL_OFFSET_MAX: u64 = (1 << 62) - 1;
 const COUNT: Values = Values::Range(0, i64::MAX, "");
 const POSITIVE: Values = Values::Range(1, i64::MAX, "");
 
@@ -70,9 +72,11 @@ const VALUES: &[(&str, Values)] = &[
     ("x-max-age", Values::Age),
     ("x-stream-max-segment-size-bytes", COUNT),
     ("x-stream-filter-size-bytes", COUNT),
+    ("x-stream-initial-offset", COUNT),
     ("x-initial-cluster-size", POSITIVE),
     ("x-queue-leader-locator", Values::OneOf(
         &["client-local", "balanced", "random", "least-leaders", "min-masters"], "invalid_queue_locator_arg")),
+    ("x-member-placement-tag", Values::PlacementTag),
     ("x-stream-offset", Values::Offset),
 ];
 
@@ -109,6 +113,9 @@ impl Values {
                 let has_exchange = all.contains_key("x-dead-letter-exchange");
                 (!has_exchange).then(|| "routing_key_but_no_dlx_defined".to_owned())
             }
+            (Self::PlacementTag, Value::LongStr(tag), _) => tag
+                .is_empty()
+                .then(|| "invalid_member_placement_tag_arg".to_owned()),
             (Self::Age, Value::LongStr(text), _) => {
                 let is_age = age(&text.to_string()).is_some();
                 (!is_age).then(|| "invalid_max_age".to_owned())
@@ -230,7 +237,7 @@ impl Subject<'_> {
             }
         }
         if rules.order == Order::Log {
-            check_stream(arguments, self.version)?;
+            check_stream(arguments, rules, self.version)?;
         }
         Ok(rules)
     }
@@ -300,7 +307,7 @@ impl Subject<'_> {
     }
 }
 
-fn check_stream(arguments: &Table<'_>, version: Version) -> Result<(), Refusal> {
+fn check_stream(arguments: &Table<'_>, rules: &Rules, version: Version) -> Result<(), Refusal> {
     let segment = arguments.get_i64("x-stream-max-segment-size-bytes");
     if segment.is_some_and(|bytes| bytes > 3_000_000_000) {
         let text = "Exceeded max value for x-stream-max-segment-size-bytes";
@@ -314,7 +321,19 @@ fn check_stream(arguments: &Table<'_>, version: Version) -> Result<(), Refusal> 
         );
         return Err(Refusal::precondition(text));
     }
+    if initial_offset(arguments, rules).is_some_and(|offset| offset > INITIAL_OFFSET_MAX) {
+        let text = "Exceeded max value for x-stream-initial-offset";
+        return Err(Refusal::precondition(text));
+    }
     Ok(())
+}
+
+/// The offset of a stream's first message, if the declaration sets one and the type knows that.
+pub(super) fn initial_offset(arguments: &Table<'_>, rules: &Rules) -> Option<u64> {
+    const KEY: &str = "x-stream-initial-offset";
+    arguments
+        .get_u64(KEY)
+        .filter(|_| rules.arguments.contains(&KEY))
 }
 
 /// 541. Clients read this text to tell the refusal from a fault of the node.

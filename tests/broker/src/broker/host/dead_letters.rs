@@ -70,7 +70,7 @@ impl<S: Subscriber> VirtualHost<S> {
         settings: &DeadLetters,
         now: Instant,
     ) -> bool {
-        let (letter, keys) = dead.letter(queue, settings, self.unix_time(now).as_secs());
+        let (letter, keys) = dead.letter(queue, settings, self.clock.unix_time(now).as_secs());
         let Some(route) = self.dead_letter_route(letter, &keys) else {
             return true;
         };

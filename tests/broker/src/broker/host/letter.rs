@@ -271,6 +271,14 @@ impl Letter {
         now.checked_add(ttl)
     }
 
+    /// The time in the header `x-opt-delivery-time`, counted from 1970.
+    pub(super) fn delivery_time(&self) -> Option<Duration> {
+        match self.message.headers().get("x-opt-delivery-time")? {
+            Value::Timestamp(seconds) => Some(Duration::from_secs(seconds)),
+            value => Some(Duration::from_millis(value.as_i64()?.try_into().ok()?)),
+        }
+    }
+
     /// The message with a header for each of these counts that is not 0.
     pub(super) fn counted(&self, counts: &[(&'static str, u32)]) -> Message {
         if counts.iter().all(|(_, count)| *count == 0) {

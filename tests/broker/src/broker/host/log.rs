@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use amqp_codec::{Table, Value, basic};
 
-use super::arguments::age;
+use super::arguments::{age, initial_offset};
 use super::letter::Letter;
 use super::name::Name;
 use super::rules::Offsets;
@@ -59,12 +59,14 @@ pub(super) struct Cursor {
 }
 
 impl Log {
-    pub(super) fn new(offsets: Offsets) -> Self {
+    pub(super) fn new(settings: &Settings) -> Self {
+        let offsets = settings.rules.offsets;
+        let initial = initial_offset(&settings.declared.arguments, settings.rules);
         Self {
             offsets,
             stored: BTreeMap::new(),
             records: VecDeque::new(),
-            end: (offsets == Offsets::FromOne).into(),
+            end: initial.unwrap_or((offsets == Offsets::FromOne).into()),
             segments: VecDeque::new(),
             bytes: 0,
         }

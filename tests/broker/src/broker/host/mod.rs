@@ -4,6 +4,7 @@
 mod arguments;
 mod bindings;
 mod client;
+mod clock;
 mod consumers;
 mod consuming;
 mod dead_letters;
@@ -31,7 +32,7 @@ mod tests;
 mod value;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Instant, SystemTime};
 
 use amqp_codec::ShortStr;
 use amqp_codec::server::Message;
@@ -40,6 +41,7 @@ use super::refusal::Refusal;
 use arguments::Subject;
 use bindings::Destination;
 pub(crate) use client::{Client, ConnectionId, Origin, Subscriber};
+use clock::Clock;
 pub(crate) use consuming::Prefetch;
 pub use deprecated::DeprecatedFeature;
 use exchange::{Exchange, Kind};
@@ -112,8 +114,7 @@ pub(crate) struct VirtualHost<S> {
     /// The memory of exchanges, queues and bindings.
     topology: Gauge,
     next_id: u64,
-    /// The same moment on both clocks, to convert the time of a death.
-    started: (Instant, SystemTime),
+    clock: Clock,
 }
 
 impl<S: Subscriber> VirtualHost<S> {
@@ -151,7 +152,7 @@ impl<S: Subscriber> VirtualHost<S> {
             multiply_max: usize::MAX,
             topology,
             next_id: 1,
-            started,
+            clock: Clock::new(started),
         }
     }
 
@@ -295,12 +296,5 @@ impl<S: Subscriber> VirtualHost<S> {
     fn is_volatile(&self, name: &ShortStr<'_>) -> bool {
         let node = self.version.rules();
         node.has_volatile_queues && replies::is_reply_key(name, node.reply_prefix)
-    }
-
-    /// The time since 1970.
-    fn unix_time(&self, now: Instant) -> Duration {
-        let (instant, time) = self.started;
-        let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-        since + now.saturating_duration_since(instant)
     }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::client::{ConnectionId, Origin, Subscriber};
+use super::clock::Clock;
 use super::consumers::{Consumers, Holder};
 use super::entry::Entry;
 use super::gauge::Gauge;
@@ -23,6 +24,9 @@ pub(crate) use delivering::Got;
 use limits::Gate;
 pub(crate) use limits::Sender;
 pub(crate) use settling::Overdue;
+
+/// A delivery time beyond this is as good as never, and might not fit into an `Instant`.
+const DELAY_MAX: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// A delivery that is not settled.
 #[derive(Debug)]
@@ -54,7 +58,7 @@ pub(super) struct Queue<S> {
     first_due: Option<Instant>,
     /// When the queue looks for expired messages next.
     first_expiry: Option<Instant>,
-    /// Messages that have come back, by the time at which they are ready again and by place.
+    /// Messages that wait for a retry or for their delivery time, by that time and by place.
     delayed: BTreeMap<(Instant, u64), Entry>,
     /// Messages for the dead letter exchange.
     pub(super) dead: VecDeque<Dead>,
@@ -74,6 +78,7 @@ pub(super) struct Queue<S> {
     pub(super) timer: Option<Instant>,
     /// The last number given to a place, a ticket or a holder.
     last_number: u64,
+    clock: Clock,
     _memory: Gauge,
 }
 
@@ -82,6 +87,7 @@ impl<S: Subscriber> Queue<S> {
         id: QueueId,
         settings: Settings,
         owner: Option<ConnectionId>,
+        clock: Clock,
         now: Instant,
         memory: Gauge,
     ) -> Self {
@@ -90,7 +96,7 @@ impl<S: Subscriber> Queue<S> {
             name: settings.declared.queue.clone(),
             ready: Ready::new(settings.rules.order, settings.max_priority),
             consumers: Consumers::new(settings.rules.turns, settings.single_active),
-            log: Log::new(settings.rules.offsets),
+            log: Log::new(&settings),
             settings,
             owner,
             is_available: true,
@@ -106,6 +112,7 @@ impl<S: Subscriber> Queue<S> {
             used: now,
             timer: None,
             last_number: 0,
+            clock,
             _memory: memory,
         }
     }
@@ -166,8 +173,28 @@ impl<S: Subscriber> Queue<S> {
         if self.settings.rules.weighs_properties {
             entry.weight += entry.letter.properties_len;
         }
+        if let Some(time) = self.delivery_time(&entry.letter, now) {
+            return self.delay(entry, time);
+        }
         self.just_arrived = Some(entry.place);
         self.ready.insert(entry, priority);
+    }
+
+    /// When a new message becomes ready, unless that is now.
+    fn delivery_time(&self, letter: &Letter, now: Instant) -> Option<Instant> {
+        if !self.settings.rules.heeds_delivery_time {
+            return None;
+        }
+        let delay = letter
+            .delivery_time()?
+            .checked_sub(self.clock.unix_time(now))?;
+        now.checked_add(delay.min(DELAY_MAX))
+            .filter(|time| *time > now)
+    }
+
+    fn delay(&mut self, entry: Entry, until: Instant) {
+        self.bytes_aside += entry.weight;
+        self.delayed.insert((until, entry.place), entry);
     }
 
     /// Keeps a dead message for the dead letter exchange, if there is one.

@@ -135,7 +135,7 @@ impl<S: Subscriber> VirtualHost<S> {
         self.names.insert(name, id);
         self.exclusive.extend(owner.map(|owner| (owner, id)));
         self.queues
-            .insert(id, Queue::new(id, settings, owner, now, memory));
+            .insert(id, Queue::new(id, settings, owner, self.clock, now, memory));
         Ok(id)
     }
 

@@ -9,7 +9,7 @@ use super::deprecated::DeprecatedFeature;
 use super::effective_policy::Series;
 use super::held::Settlement;
 
-/// The broker to behave like. The text form is `4.0`, `4.3`, `lavinmq` or `robustmq`.
+/// The broker to behave like. The text form is `4.0`, `4.3`, `4.4`, `lavinmq` or `robustmq`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Version {
@@ -18,6 +18,8 @@ pub enum Version {
     V4_0,
     /// RabbitMQ 4.3. By default it refuses queues that are neither durable nor exclusive.
     V4_3,
+    /// RabbitMQ 4.4.2: like 4.3, with [more limits and arguments](crate#rabbitmq-44).
+    V4_4,
     /// RabbitMQ 4.0 with [some differences](crate#lavinmq-and-robustmq) of LavinMQ 2.9.1.
     LavinMq,
     /// RabbitMQ 4.0 with [some differences](crate#lavinmq-and-robustmq) of RobustMQ 0.4.11.
@@ -26,7 +28,7 @@ pub enum Version {
 
 /// A text names no [`Version`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the broker behaves like RabbitMQ 4.0 or 4.3, lavinmq or robustmq, not like {0:?}")]
+#[error("the broker behaves like RabbitMQ 4.0, 4.3 or 4.4, lavinmq or robustmq, not like {0:?}")]
 pub struct UnknownVersion(String);
 
 impl FromStr for Version {
@@ -36,6 +38,7 @@ impl FromStr for Version {
         match text {
             "4.0" => Ok(Self::V4_0),
             "4.3" => Ok(Self::V4_3),
+            "4.4" => Ok(Self::V4_4),
             "lavinmq" => Ok(Self::LavinMq),
             "robustmq" => Ok(Self::RobustMq),
             _ => Err(UnknownVersion(text.to_owned())),
@@ -48,6 +51,7 @@ impl Display for Version {
         f.pad(match self {
             Self::V4_0 => "4.0",
             Self::V4_3 => "4.3",
+            Self::V4_4 => "4.4",
             Self::LavinMq => "lavinmq",
             Self::RobustMq => "robustmq",
         })
@@ -62,6 +66,8 @@ pub(crate) struct NodeRules {
     pub(crate) quirks: &'static [Quirk],
     /// A client that asks for smaller frames is disconnected.
     pub(crate) frame_min: u32,
+    /// How many channels a connection may have by default.
+    pub(crate) channel_max: u16,
     /// Denies each `DeprecatedFeature` that is not permitted.
     refuses_deprecated: bool,
     /// Leaves out the definitions that RabbitMQ's import refuses. Otherwise it loads all that it
@@ -124,6 +130,7 @@ impl Version {
         match self {
             Self::V4_0 => &NODE_4_0,
             Self::V4_3 => &NODE_4_3,
+            Self::V4_4 => &NODE_4_4,
             Self::LavinMq => &NODE_LAVINMQ,
             Self::RobustMq => &NODE_ROBUSTMQ,
         }
@@ -142,6 +149,7 @@ impl Version {
         match self {
             Self::V4_0 => &[CLASSIC_4_0, QUORUM_4_0, STREAM_4_0],
             Self::V4_3 => &[CLASSIC_4_3, QUORUM_4_3, STREAM_4_3],
+            Self::V4_4 => &[CLASSIC_4_4, QUORUM_4_4, STREAM_4_4],
             Self::LavinMq => &[CLASSIC_LAVINMQ, QUORUM_LAVINMQ, STREAM_LAVINMQ],
             Self::RobustMq => &[CLASSIC_ROBUSTMQ, QUORUM_ROBUSTMQ, STREAM_ROBUSTMQ],
         }
@@ -152,6 +160,7 @@ const NODE_4_0: NodeRules = NodeRules {
     behaves_like: Some("RabbitMQ 4.0"),
     quirks: &[Quirk::QosEndsChannelPrefetch],
     frame_min: 4096,
+    channel_max: 2047,
     refuses_deprecated: false,
     checks_imports: false,
     transaction_messages_max: usize::MAX,
@@ -201,6 +210,17 @@ const NODE_4_3: NodeRules = NodeRules {
     spelling: ("<<\"quorum\">>", " "),
     exchange_types: &["x-local-random", "x-modulus-hash"],
     ..NODE_4_0
+};
+
+const NODE_4_4: NodeRules = NodeRules {
+    behaves_like: Some("RabbitMQ 4.4"),
+    quirks: &[
+        Quirk::QosEndsChannelPrefetch,
+        Quirk::ClosesAtRefusedTune,
+        Quirk::LimitsPendingReplies,
+    ],
+    channel_max: 256,
+    ..NODE_4_3
 };
 
 #[rustfmt::skip]
@@ -281,6 +301,10 @@ pub(super) struct Rules {
     pub(super) policy_decides_overflow: bool,
     /// A purge also removes the at-least-once dead letters that wait for their target.
     pub(super) purges_dead_letters: bool,
+    /// A new message is delayed until the time in its header `x-opt-delivery-time`.
+    pub(super) heeds_delivery_time: bool,
+    /// If no message is ready, `drop-head` takes the delayed one that is due first.
+    pub(super) drops_delayed: bool,
     pub(super) outage: Outage,
     pub(super) offsets: Offsets,
 }
@@ -410,6 +434,8 @@ const CLASSIC_4_0: Rules = Rules {
     deletion: Deletion::Checked,
     policy_decides_overflow: false,
     purges_dead_letters: false,
+    heeds_delivery_time: false,
+    drops_delayed: false,
     outage: Outage::NodeDown,
     offsets: Offsets::FromZero,
 };
@@ -423,6 +449,11 @@ const CLASSIC_4_3: Rules = Rules {
     timeout: Timeout::Nothing,
     policy_series: (4, 3),
     ..CLASSIC_4_0
+};
+
+const CLASSIC_4_4: Rules = Rules {
+    policy_series: (4, 4),
+    ..CLASSIC_4_3
 };
 
 #[rustfmt::skip]
@@ -452,6 +483,8 @@ const QUORUM_4_0: Rules = Rules {
     deletion: Deletion::NotImplemented,
     policy_decides_overflow: true,
     purges_dead_letters: false,
+    heeds_delivery_time: false,
+    drops_delayed: false,
     outage: Outage::NoMajority,
     offsets: Offsets::FromZero,
 };
@@ -480,6 +513,21 @@ const QUORUM_4_3: Rules = Rules {
 };
 
 #[rustfmt::skip]
+const QUORUM_4_4: Rules = Rules {
+    arguments: &[
+        "x-dead-letter-exchange", "x-dead-letter-routing-key", "x-dead-letter-strategy", "x-expires", "x-max-length",
+        "x-max-length-bytes", "x-max-in-memory-length", "x-max-in-memory-bytes", "x-overflow",
+        "x-single-active-consumer", "x-queue-type", "x-quorum-initial-group-size", "x-member-placement-tag",
+        "x-delivery-limit", "x-message-ttl", "x-queue-leader-locator", "x-consumer-disconnected-timeout",
+        "x-consumer-timeout", "x-delayed-retry-type", "x-delayed-retry-min", "x-delayed-retry-max",
+    ],
+    heeds_delivery_time: true,
+    drops_delayed: true,
+    policy_series: (4, 4),
+    ..QUORUM_4_3
+};
+
+#[rustfmt::skip]
 const STREAM_4_0: Rules = Rules {
     name: "stream",
     in_policies: "stream",
@@ -504,6 +552,8 @@ const STREAM_4_0: Rules = Rules {
     deletion: Deletion::Ignored,
     policy_decides_overflow: false,
     purges_dead_letters: false,
+    heeds_delivery_time: false,
+    drops_delayed: false,
     outage: Outage::NoReplica,
     offsets: Offsets::FromZero,
 };
@@ -517,6 +567,16 @@ const STREAM_4_3: Rules = Rules {
     timeout: Timeout::Nothing,
     policy_series: (4, 3),
     ..STREAM_4_0
+};
+
+#[rustfmt::skip]
+const STREAM_4_4: Rules = Rules {
+    arguments: &[
+        "x-max-length-bytes", "x-queue-type", "x-max-age", "x-stream-max-segment-size-bytes",
+        "x-stream-filter-size-bytes", "x-stream-initial-offset", "x-initial-cluster-size", "x-queue-leader-locator",
+    ],
+    policy_series: (4, 4),
+    ..STREAM_4_3
 };
 
 #[rustfmt::skip]

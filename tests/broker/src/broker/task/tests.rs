@@ -14,14 +14,21 @@ use tokio::time::{sleep, timeout};
 use super::super::Permissions;
 use super::super::access::Users;
 use super::super::faults::{Filter, OnConnect};
+use super::super::host::Version;
 use super::super::queue::Queue;
 use super::*;
+
+mod limits;
 
 const PIPE: usize = 64;
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3600);
 
 fn broker(config: Config) -> Arc<Shared> {
+    broker_like(Version::default(), config)
+}
+
+fn broker_like(version: Version, config: Config) -> Arc<Shared> {
     let mut users = Users::default();
     users.add("guest", "guest");
     users.permit("guest", "/", Permissions::all());
@@ -30,7 +37,7 @@ fn broker(config: Config) -> Arc<Shared> {
         users,
         &["/".to_owned()],
         1 << 20,
-        Default::default(),
+        version,
         &[],
     ))
 }
@@ -43,7 +50,11 @@ struct Client {
 impl Client {
     /// Connects, and sends the protocol header.
     async fn connect(broker: &Arc<Shared>) -> Self {
-        let (stream, end) = tokio::io::duplex(PIPE);
+        Self::connect_with_pipe(broker, PIPE).await
+    }
+
+    async fn connect_with_pipe(broker: &Arc<Shared>, pipe: usize) -> Self {
+        let (stream, end) = tokio::io::duplex(pipe);
         tokio::spawn(serve(Arc::clone(broker), end, ([127, 0, 0, 1], 1).into()));
         let received = Vec::new();
         let mut client = Self { stream, received };
@@ -54,7 +65,11 @@ impl Client {
 
     /// Connects and logs in.
     async fn log_in(broker: &Arc<Shared>) -> Self {
-        let mut client = Self::connect(broker).await;
+        Self::log_in_with_pipe(broker, PIPE).await
+    }
+
+    async fn log_in_with_pipe(broker: &Arc<Shared>, pipe: usize) -> Self {
+        let mut client = Self::connect_with_pipe(broker, pipe).await;
         client.expect(MethodId::CONNECTION_START).await;
         let start_ok = connection::StartOk {
             mechanism: short!("PLAIN"),
@@ -67,7 +82,11 @@ impl Client {
 
     /// Connects and opens the connection and channel 1.
     async fn open(broker: &Arc<Shared>) -> Self {
-        let mut client = Self::log_in(broker).await;
+        Self::open_with_pipe(broker, PIPE).await
+    }
+
+    async fn open_with_pipe(broker: &Arc<Shared>, pipe: usize) -> Self {
+        let mut client = Self::log_in_with_pipe(broker, pipe).await;
         client.expect(MethodId::CONNECTION_TUNE).await;
         let tune_ok = connection::TuneOk {
             channel_max: 10,

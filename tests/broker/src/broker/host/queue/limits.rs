@@ -112,12 +112,25 @@ impl<S: Subscriber> Queue<S> {
         dead[last_gone.map_or(0, |last| last + 1)..].rotate_right(count);
     }
 
+    /// Removes the message that `drop-head` takes next.
+    fn pop_head(&mut self) -> Option<Entry> {
+        match self.ready.pop() {
+            Some((entry, _)) => Some(entry),
+            None if self.settings.rules.drops_delayed => {
+                let (_, entry) = self.delayed.pop_first()?;
+                self.bytes_aside -= entry.weight;
+                Some(entry)
+            }
+            None => None,
+        }
+    }
+
     /// Drops messages above the limits, or tells publishers whether the queue is full. Returns whether it has dropped any.
     pub(super) fn keep_limits(&mut self) -> bool {
         let (ready, dead) = (self.ready.len(), self.dead.len());
         if self.settings.overflow == Overflow::DropHead {
             while self.is_over()
-                && let Some((entry, _)) = self.ready.pop()
+                && let Some(entry) = self.pop_head()
             {
                 self.dead_letter(entry, Reason::MaxLength);
             }

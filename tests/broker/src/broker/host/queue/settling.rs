@@ -160,10 +160,7 @@ impl<S: Subscriber> Queue<S> {
         let delay = retry.map(|it| it.step.saturating_mul(entry.failures.max(1)).min(it.max));
         match delay.and_then(|delay| now.checked_add(delay)) {
             None => self.ready.return_to_front(entry),
-            Some(time) => {
-                self.bytes_aside += entry.weight;
-                self.delayed.insert((time, entry.place), entry);
-            }
+            Some(time) => self.delay(entry, time),
         }
     }
 
