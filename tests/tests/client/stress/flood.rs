@@ -7,13 +7,19 @@ use std::time::Duration;
 
 use amqp_client::client::{ClientOptions, FailureReason, Publisher};
 use amqp_client::{ConnectOptions, Message, QueueDeclare, Topology};
-use amqp_tests::process::{forget_peak, given, peak_memory, run_alone};
+use amqp_tests::process::{given, run_alone};
 use amqp_tests::{Broker, Version, drain};
+use peak_alloc::PeakAlloc;
 
 use crate::fixtures::environment::number;
 use crate::support::*;
 
 const TASKS: usize = 10_000;
+
+/// The pages of the process would also count the tasks' own messages, of which up to 40 MiB exist
+/// at a time, depending on the speed of the machine.
+#[global_allocator]
+static HEAP: PeakAlloc = PeakAlloc;
 
 struct Flood {
     /// The next message.
@@ -81,10 +87,10 @@ async fn flood() {
         may_arrive: (0..messages).map(|_| AtomicBool::new(false)).collect(),
     });
     flood.publish_all(&publisher, 0..TASKS).await;
-    // The tasks and their buffers have had their memory by now. All other messages together would need 40 MiB or more.
-    let before = forget_peak();
+    // The client's buffers have had their memory by now. All other messages together would need 40 MiB or more.
+    let before = HEAP.current_usage();
     flood.publish_all(&publisher, TASKS..messages).await;
-    let grown = peak_memory().saturating_sub(before) / 1024;
+    let grown = HEAP.current_usage().saturating_sub(before) >> 20;
     node.resume();
 
     let publisher = client.publisher().deadline(Duration::from_secs(60));
@@ -111,5 +117,5 @@ async fn flood() {
             );
         }
     }
-    assert!(grown < 20, "{grown} MiB more");
+    assert!(grown < 4, "{grown} MiB more");
 }
