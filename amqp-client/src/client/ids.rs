@@ -20,7 +20,7 @@ const DIGITS: &[u8; 64] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmno
 impl Ids {
     pub(super) fn new() -> Self {
         let mut prefix: [u8; ID_PREFIX_LEN] = [0; ID_PREFIX_LEN];
-        if getrandom::getrandom(&mut prefix).is_err() {
+        if getrandom::fill(&mut prefix).is_err() {
             // The standard library has its own ways to get a key from the system.
             prefix = prefix.map(|_| RandomState::new().hash_one(()) as u8);
         }

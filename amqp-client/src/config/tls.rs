@@ -12,7 +12,7 @@ use crate::error::NoControls;
 ///
 /// TLS uses the cryptography provider that the program has installed for [`rustls`](crate::rustls)
 /// (`CryptoProvider::install_default`). If none is installed, the feature `aws-lc` or `ring` supplies the provider.
-/// `ring` is on by default.
+/// `aws-lc` is on by default, and is used if both are on.
 ///
 /// By default, the server must support TLS 1.2 or newer, and must present a certificate for its host name from a
 /// certificate authority that the platform trusts. ALPN is not used.

@@ -166,7 +166,7 @@ fn advice_for(error: &CertificateError) -> Option<&'static str> {
         }
         CertificateError::UnsupportedSignatureAlgorithmContext { .. }
         | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
-            "its signature algorithm is not supported: an authority on the curve P-521 needs the feature `aws-lc`, and \
+            "its signature algorithm is not supported: an authority on the curve P-521 needs `aws-lc` in place of ring, and \
              a certificate with SHA-1 can be given to `Tls::pin_file` or `cacertfile`"
         }
         _ if is("CaUsedAsEndEntity") => {

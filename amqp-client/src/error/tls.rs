@@ -3,7 +3,7 @@ use std::io;
 
 use super::Chain;
 
-pub(crate) const NO_COMMON_ALGORITHM: &str = "probably no algorithm is in common; a server key on the curve P-521 needs the feature `aws-lc`";
+pub(crate) const NO_COMMON_ALGORITHM: &str = "probably no algorithm is in common; a server key on the curve P-521 needs `aws-lc` in place of ring";
 
 /// TLS failed before the connection was open.
 ///

@@ -8,10 +8,12 @@ use std::time::Duration;
 use amqp_client::client::ClientEvent;
 use amqp_client::config::Tls;
 use amqp_client::error::TlsReason;
+use amqp_client::rustls::crypto::{CryptoProvider, aws_lc_rs, ring};
 use amqp_client::rustls::pki_types::pem::PemObject as _;
 use amqp_client::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use amqp_client::rustls::server::WebPkiClientVerifier;
 use amqp_client::rustls::sign::{CertifiedKey, SingleCertAndKey};
+use amqp_client::rustls::version::TLS13;
 use amqp_client::rustls::{RootCertStore, ServerConfig};
 use amqp_client::{Client, ClientOptions, ConnectOptions, Connection};
 use tempfile::TempDir;
@@ -20,6 +22,7 @@ use tokio_rustls::TlsAcceptor;
 use crate::node::soon;
 use crate::tls_settings::provider;
 use amqp_tests::pki::{Authority, Certified, Validity};
+use amqp_tests::process::{given, run_alone};
 
 mod damaged;
 mod keys;
@@ -286,14 +289,13 @@ async fn a_file_that_cannot_be_used_names_the_remedy() {
     let mut stage: Stage = Stage::new();
     let encrypted: [&str; 2] = ["is encrypted", "`Tls::passphrase`"];
     #[rustfmt::skip]
-    let files: [(&str, &str, [&str; 2]); 12] = [
+    let files: [(&str, &str, [&str; 2]); 11] = [
         ("self-signed.pem", "encrypted-pkcs1.key", encrypted),
         ("self-signed.pem", "encrypted-pkcs8.key", encrypted),
         ("self-signed.pem", "encrypted-pkcs8.der", encrypted),
         ("client.p12", "client.p12", encrypted),
         ("bundle.p7b", "p256.key", ["is in PKCS#7", "openssl pkcs7"]),
         ("bundle-der.p7b", "p256.key", ["is in PKCS#7", "-inform DER"]),
-        ("p521.pem", "p521.key", ["curve P-521", "`aws-lc`"]),
         ("self-signed.pem", "slow.key", ["1,000,000 iterations", "openssl pkcs8"]),
         ("slow.p12", "slow.p12", ["1,000,000 iterations", "openssl pkcs12"]),
         ("self-signed.pem", "camellia.key", ["unsupported", "openssl pkcs8"]),
@@ -325,7 +327,7 @@ async fn a_server_certificate_that_cannot_be_used_names_the_remedy() {
         ("own-ca.pem", "p521.pem", &["is marked as a certificate authority", "`Tls::ca_file`"]),
         ("v1.pem", "own-ca.pem", &["X.509 version 1", "`Tls::pin_file`"]),
         ("common-name-only.pem", "own-ca.pem", &["no subjectAltName", "`Tls::pin_file`"]),
-        ("by-p521.pem", "p521.pem", &["P-521", "`aws-lc`"]),
+        ("by-p521.pem", "p521.pem", &[]),
     ];
     for (name, ca, says) in servers {
         stage.serve_samples(name, "self-signed.pem");
@@ -335,6 +337,54 @@ async fn a_server_certificate_that_cannot_be_used_names_the_remedy() {
             says => stage.fails(name, tls, says).await,
         }
     }
+    stage.end();
+}
+
+#[tokio::test]
+async fn the_default_provider_has_p_521_and_post_quantum_key_exchange() {
+    let mut stage = Stage::new();
+    stage.serve_samples("self-signed.pem", "p521.pem");
+    let only_post_quantum = CryptoProvider {
+        kx_groups: vec![aws_lc_rs::kx_group::X25519MLKEM768],
+        ..aws_lc_rs::default_provider()
+    };
+    let resolver = stage.server.config().cert_resolver.clone();
+    let config = ServerConfig::builder_with_provider(only_post_quantum.into())
+        .with_protocol_versions(&[&TLS13])
+        .unwrap()
+        .with_no_client_auth()
+        .with_cert_resolver(resolver);
+    stage.server = Arc::new(config).into();
+
+    let tls = Tls::new().ca_file(sample("self-signed.pem"));
+    let tls = tls.client_certificate_files(sample("p521.pem"), sample("p521.key"));
+    stage.works("post-quantum", tls, "").await;
+    stage.end();
+}
+
+/// An installed provider holds for the whole process.
+#[tokio::test]
+#[allow(deprecated, reason = "rustls advises against ring from 0.23.48 on")]
+async fn ring_works_and_names_the_remedy_for_p_521() {
+    if given().is_none() {
+        return run_alone(
+            "certificates::ring_works_and_names_the_remedy_for_p_521",
+            "",
+        )
+        .await;
+    }
+    ring::default_provider().install_default().unwrap();
+    let mut stage = Stage::new();
+    let own = stage.chain[..2].concat();
+    let tls = stage.trusting().client_certificate_pem(&*own, &*stage.key);
+    stage.works("P-256", tls, &own).await;
+
+    let tls = stage.trusting();
+    let tls = tls.client_certificate_files(sample("p521.pem"), sample("p521.key"));
+    stage.fails("key", tls, &["curve P-521", "`aws-lc`"]).await;
+    stage.serve_samples("by-p521.pem", "self-signed.pem");
+    let tls = Tls::new().ca_file(sample("p521.pem"));
+    stage.fails("authority", tls, &["P-521", "`aws-lc`"]).await;
     stage.end();
 }
 

@@ -187,9 +187,8 @@ fn der(files: &Certified) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'stati
     )
 }
 
-#[allow(deprecated, reason = "rustls advises against ring from 0.23.48 on")]
 pub(crate) fn provider() -> Arc<crypto::CryptoProvider> {
-    Arc::new(crypto::ring::default_provider())
+    Arc::new(crypto::aws_lc_rs::default_provider())
 }
 
 fn ready_config(authority: &Authority) -> Arc<ClientConfig> {

@@ -59,7 +59,7 @@ fn load(
 ) -> Result<Arc<dyn SigningKey>, TlsConfigError> {
     let problem: &str = match key.secret_der().windows(P_521.len()).any(|it| it == P_521) {
         true => {
-            "is on the curve P-521: enable the feature `aws-lc` of amqp-client, or reissue it on P-256 or P-384"
+            "is on the curve P-521, which needs `aws-lc` in place of ring, or it is damaged: you can reissue it on P-256 or P-384"
         }
         false => {
             "is damaged or of an unsupported type: use RSA with 2048 to 4096 bits, Ed25519, or the named curve P-256 or P-384, with the key's own certificate"

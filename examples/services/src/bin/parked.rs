@@ -15,7 +15,7 @@ use amqp_client::codec::Value;
 use amqp_client::error::Error;
 use amqp_client::proto::Delivery;
 use amqp_client::{Client, ConnectOptions, Limits};
-use chrono::DateTime;
+use jiff::Timestamp;
 
 const USAGE: &str =
     "usage: AMQP_URL=amqp://HOST parked QUEUE [--from OTHER] [--replay [ID] | --drop ID]";
@@ -166,12 +166,12 @@ fn describe(message: &Delivery) -> String {
             (time, error.to_owned())
         }
     };
-    let time = time.and_then(|time| DateTime::from_timestamp(time.try_into().ok()?, 0));
+    let time = time.and_then(|time| Timestamp::from_second(time.try_into().ok()?).ok());
     let body = message.body();
     format!(
         "id={:?} time={} key={:?} error={error:?} body={:?}",
         message.message_id().unwrap_or_default(),
-        time.map_or("unknown".to_owned(), |time| format!("{time:?}")),
+        time.map_or("unknown".to_owned(), |time| time.to_string()),
         message.routing_key(),
         String::from_utf8_lossy(&body[..body.len().min(LONGEST_BODY)]),
     )
