@@ -151,7 +151,9 @@ impl Precheck {
             }
             ErrorClass::Refused if closed.code == ReplyCode::ACCESS_REFUSED => {
                 let results = results.iter().flat_map(Held::publications);
-                for denied in results.filter(|result| closed.may_name(result)) {
+                for denied in
+                    results.filter(|result| closed.may_name(result, result.message.body().len()))
+                {
                     learned.note(&denied.exchange, Exchange::Denied);
                 }
             }

@@ -479,6 +479,63 @@ fn only_the_publish_that_the_broker_names_is_refused() {
     }
 }
 
+/// The last two publishes of each row have the fault, and the others only look similar.
+#[test]
+fn a_406_names_the_publishes_that_it_describes() {
+    let message = || Message::new("x");
+    let expiring = |millis| {
+        let properties = Properties {
+            expiration: Some(text(millis)),
+            ..Properties::EMPTY
+        };
+        Message::with_properties("x", &properties)
+    };
+    let with_keys = |header, count| {
+        let keys = amqp_codec::Array::from_iter(vec![amqp_codec::Value::from("key"); count]);
+        message().header(header, keys)
+    };
+    let imitation = "guest' but authenticated user was 'guest";
+    #[rustfmt::skip]
+    let rows = [
+        ("message size 17 is larger than configured max size 16", Message::new([0; 16].to_vec()), Message::new([0; 17].to_vec())),
+        ("message size 17 larger than max size 1", message(), Message::new([0; 17].to_vec())),
+        ("user_id property set to 'guests' but authenticated user was 'guest'", message().user_id("guest"), message().user_id("guests")),
+        ("user_id property set to 'guest' but authenticated user was 'guest' but authenticated user was 'guest'", message().user_id("guest"), message().user_id(imitation)),
+        ("Message's user_id property 'bob' doesn't match actual user 'guest'", message(), message().user_id("bob")),
+        ("invalid expiration '60': x': {leftover_string}", expiring("60"), expiring("60': x")),
+        ("header 'BCC' has 65 entries, the limit is 64", with_keys("BCC", 64), with_keys("BCC", 65)),
+    ];
+    for (reply_text, good, bad) in rows {
+        let mut session = Session::open();
+        let id = session.confirm_channel(ConfirmOptions::default());
+        for message in [&good, &good, &bad, &bad] {
+            session.publish(id, publication(message.clone()));
+        }
+        session.transmit();
+        // The length of a body that is no longer kept still counts.
+        for seq in [2, 4] {
+            session.conn.release_body(&id, PublishSeq(seq)).unwrap();
+        }
+        let close = channel::Close {
+            reply_code: ReplyCode::PRECONDITION_FAILED,
+            reply_text: text(&format!("PRECONDITION_FAILED - {reply_text}")),
+            class_id: MethodId::BASIC_PUBLISH.class,
+            method_id: MethodId::BASIC_PUBLISH.method,
+        };
+        session.feed(wire().method(1, close));
+        let refused = session
+            .events()
+            .into_iter()
+            .filter_map(|event| match event {
+                Event::Settled(_, number, Outcome::Unknown { reason, .. }) => {
+                    reason.is_refusal().then_some(number)
+                }
+                _ => None,
+            });
+        assert_eq!(Vec::from_iter(refused), [3, 4], "{reply_text}");
+    }
+}
+
 /// The server closes the connection because of a publish, but does not say which publish. An unconfirmed publish counts
 /// as refused only if no other publish can be the cause.
 #[test]

@@ -16,6 +16,40 @@ use crate::bit;
 /// Longer than the wait for returns, and than the pause of a graceful close.
 const WAIT: Duration = Duration::from_millis(500);
 
+/// An error of the broker, and the publishes that it must be blamed on. No other may be.
+struct Refusal {
+    code: ReplyCode,
+    text: &'static str,
+    holds_for: fn(&Publication) -> bool,
+}
+
+const VAGUE: Refusal = Refusal {
+    code: ReplyCode::PRECONDITION_FAILED,
+    text: "PRECONDITION_FAILED",
+    holds_for: |_| false,
+};
+
+const TELLING: [Refusal; 3] = [
+    Refusal {
+        code: ReplyCode::NOT_FOUND,
+        text: "NOT_FOUND - no exchange 'y' in vhost '/'",
+        holds_for: |publication| publication.exchange == "y",
+    },
+    Refusal {
+        code: ReplyCode::PRECONDITION_FAILED,
+        text: "PRECONDITION_FAILED - message size 13 is larger than configured max size 1",
+        holds_for: |publication| publication.message.body().len() == 13,
+    },
+    Refusal {
+        code: ReplyCode::PRECONDITION_FAILED,
+        text: "PRECONDITION_FAILED - user_id property set to 'me' 2' but authenticated user was 'me'",
+        holds_for: |publication| {
+            let user = publication.message.properties().user_id;
+            user.is_some_and(|user| user != "me")
+        },
+    },
+];
+
 impl Model {
     /// Ends a channel in one of several ways, and opens the next one with its number.
     pub(super) fn close_channel(&mut self, index: usize, which: u8) {
@@ -39,32 +73,26 @@ impl Model {
 
     fn close_by_broker(&mut self, index: usize, which: u8) {
         let (link, channel) = (&mut self.link, &mut self.channels[index]);
-        let (blames_publish, names_exchange) = (which % 4 >= 1, which % 4 >= 2);
+        let blames_publish = which % 4 >= 1;
         let method: MethodId = if blames_publish {
             MethodId::BASIC_PUBLISH
         } else {
             MethodId::BASIC_ACK
         };
-        let (reply_code, reply_text): (ReplyCode, ShortStr<'_>) = match names_exchange {
-            true => (
-                ReplyCode::NOT_FOUND,
-                short!("NOT_FOUND - no exchange 'y' in vhost '/'"),
-            ),
-            false => (
-                ReplyCode::PRECONDITION_FAILED,
-                short!("PRECONDITION_FAILED"),
-            ),
+        let refusal = match which % 4 {
+            ..2 => &VAGUE,
+            _ => &TELLING[usize::from(which / 8) % TELLING.len()],
         };
         let close = channel::Close {
-            reply_code,
-            reply_text,
+            reply_code: refusal.code,
+            reply_text: ShortStr::cut(refusal.text),
             class_id: method.class,
             method_id: method.method,
         };
         link.send(channel.id.number, &close);
         let is_alone: bool = channel.confirms.in_flight() == 1;
         channel.end(link, |_, publication| {
-            match blames_publish && (is_alone || names_exchange && publication.exchange == "y") {
+            match blames_publish && (is_alone || (refusal.holds_for)(publication)) {
                 true => Reason::Refused,
                 false => Reason::ChannelClosed,
             }

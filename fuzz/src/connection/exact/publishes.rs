@@ -81,6 +81,12 @@ fn publication(index: usize, which: u8, flags: u8) -> Publication {
     if bit(flags, 1) {
         message = message.headers(table! { "a" => "text" });
     }
+    // In a reply text, the second begins like the first with its closing quote.
+    match flags >> 5 {
+        6 => message = message.user_id("me"),
+        7 => message = message.user_id("me' 2"),
+        _ => {}
+    }
     Publication {
         exchange: if which >> 3 & 3 == 3 {
             short!("y")
