@@ -32,9 +32,10 @@ use crate::proto::PublishSeq;
 /// `join!(declare, bind, publish)` works. Only a publish that has to [wait](Self::publish)
 /// loses its place.
 ///
-/// The client returns a [`UsageError`](crate::error::UsageError) for requests that every broker would refuse: names
-/// longer than 255 bytes, reserved names, methods that do not fit in a frame, and changes to the default exchange. The
-/// lower layers, [`proto`](crate::proto) and the codec, do not have these checks.
+/// The client returns a [`UsageError`](crate::error::UsageError) for requests that the protocol forbids: names
+/// longer than 255 bytes, reserved names, methods that do not fit in a frame, and changes to the default exchange. A
+/// broker may accept some of them, as RabbitMQ does a declaration of `amq.rabbitmq.reply-to`. The lower layers,
+/// [`proto`](crate::proto) and the codec, do not have these checks.
 ///
 /// This API omits the features that make RabbitMQ close the connection (540): `immediate` of basic.publish,
 /// `prefetch_size` of basic.qos, basic.recover without requeue, and channel.flow from the client. The client obeys a

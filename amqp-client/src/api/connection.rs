@@ -103,8 +103,8 @@ impl Connection {
         })
     }
 
-    /// Opens a channel (channel.open). If no number is free, but a closed or dropped channel only
-    /// [pauses](Channel::close) for a quorum queue, waits for that one.
+    /// Opens a channel (channel.open). If no number is free, but a closed or dropped channel is
+    /// still [closing](Channel::close), waits for its number, at most for the RPC deadline.
     ///
     /// # Errors
     /// All channel numbers are in use, the connection ended, or there was no reply within the RPC deadline.
@@ -112,12 +112,15 @@ impl Connection {
     /// # Cancel safety
     /// Dropping the future closes the channel.
     pub async fn open_channel(&self) -> Result<Channel, Error> {
-        let began: Instant = Instant::now();
+        let began = Instant::now();
+        let mut may_wait = true;
         loop {
             match self.start_channel() {
-                Err(UsageError::TooManyChannels { .. })
-                    if began.elapsed() < self.core.rpc_deadline()
-                        && self.core.shared().wait_for_pausing_channel().await => {}
+                // One more attempt follows the last wait, because a close may just have ended.
+                Err(UsageError::TooManyChannels { .. }) if may_wait => {
+                    may_wait = self.core.shared().wait_for_closing_channel().await
+                        && began.elapsed() < self.core.rpc_deadline();
+                }
                 opening => return opening?.opened().await,
             }
         }

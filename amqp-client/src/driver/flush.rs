@@ -4,15 +4,19 @@
 //! resets the connection, and that discards what is still on its way.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use amqp_codec::MethodId;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::call::Call;
 use super::discards::Discards;
 use super::state::{Shared, State};
 use crate::error::{Error, RequestError, UsageError};
 use crate::proto::ChannelId;
+
+/// A close can wait long for confirms, and meanwhile another channel can free its number.
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
 impl Shared {
     pub(crate) fn report_discards_to(&self, discards: Discards) {
@@ -61,16 +65,16 @@ impl Shared {
         }
     }
 
-    /// Waits until a channel that pauses before its close has closed. Returns `false` if there is
-    /// none, or if its close gets no answer.
-    pub(crate) async fn wait_for_pausing_channel(self: &Arc<Self>) -> bool {
-        let Some(channel) = self.read(|state| state.conn.pausing_channel()) else {
+    /// Waits for a channel that is closing, until its number may be free or it is time to look for
+    /// another. Returns `false` if there is none.
+    pub(crate) async fn wait_for_closing_channel(self: &Arc<Self>) -> bool {
+        let Some(channel) = self.read(|state| state.conn.closing_channel()) else {
             return false;
         };
-        match self.start_flush(channel) {
-            Ok(call) => call.answer(MethodId::CHANNEL_CLOSE).await.is_ok(),
-            Err(error) => matches!(error, UsageError::NoChannel),
+        if let Ok(call) = self.start_flush(channel) {
+            let _ = timeout(LOOK_AGAIN, call.answer(MethodId::CHANNEL_CLOSE)).await;
         }
+        true
     }
 
     pub(crate) fn may_lose_frames(&self) -> bool {

@@ -44,6 +44,28 @@ async fn channel_close_that_is_never_answered() {
     assert_eq!(again, on);
 }
 
+/// The close of the older channel waits for a confirm that never comes.
+#[tokio::test(start_paused = true)]
+async fn a_new_channel_waits_for_the_first_number_that_becomes_free() {
+    let (mut peer, connection) = connected_with_channels(2).await;
+    let (slow, _) = confirm_channel(&mut peer, &connection, Default::default()).await;
+    let (quick, on) = plain_channel(&mut peer, &connection).await;
+    drop(slow.publish("", "q", Message::new("tea")).await.unwrap());
+    drop(slow);
+
+    let others = async {
+        peer.expect_publish().await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        drop(quick);
+        peer.accept_channel_close(on).await;
+        peer.open_channel().await
+    };
+    let ((opened, took), number) = tokio::join!(timed(connection.open_channel()), others);
+    opened.unwrap();
+    assert_eq!(number, on);
+    assert!(took < Duration::from_secs(2), "{took:?}");
+}
+
 /// The server's error crosses the client's close, and replaces the reason of that channel alone.
 #[tokio::test(start_paused = true)]
 async fn a_late_error_leaves_an_earlier_channel_of_the_same_number_alone() {

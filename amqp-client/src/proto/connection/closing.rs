@@ -43,13 +43,18 @@ impl<P: PublishData> Connection<P> {
         }
     }
 
-    /// The oldest channel whose number is in use only because of the pause before its close.
-    pub(crate) fn pausing_channel(&self) -> Option<ChannelId> {
+    /// Of the channels that are closing, the one whose number will probably be free first.
+    pub(crate) fn closing_channel(&self) -> Option<ChannelId> {
         let channels = self.channels.iter().flatten();
-        let pausing = channels.filter(|channel| channel.closes_after_pause(&self.shared));
-        pausing
+        channels
+            .filter(|channel| channel.is_closing())
+            .min_by_key(|channel| {
+                (
+                    channel.wait_before_close(&self.shared).is_some(),
+                    channel.id.incarnation,
+                )
+            })
             .map(|channel| channel.id)
-            .min_by_key(|id| id.incarnation)
     }
 
     pub(super) fn close_if_drained(&mut self, now: Instant) {
