@@ -271,8 +271,7 @@ impl ConnectOptions {
         self
     }
 
-    /// See [`Limits::frame_bytes`]. If `bytes` is below 8192, RabbitMQ since 4.1 ends the connection without giving a
-    /// reason.
+    /// See [`Limits::frame_bytes`]. If `bytes` is below 8192, RabbitMQ since 4.1 refuses the connection.
     pub fn frame_max(mut self, bytes: u32) -> Self {
         self.limits.frame_bytes = bytes;
         self

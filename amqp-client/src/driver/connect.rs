@@ -132,6 +132,7 @@ fn is_final(error: &AttemptError) -> bool {
         | HandshakeError::VirtualHostRefused(_)
         | HandshakeError::Authentication(_)
         | HandshakeError::Tune(_)
+        | HandshakeError::TuneRefused(_)
         | HandshakeError::Config(_)
         | HandshakeError::LoginTooLarge { .. } => true,
         HandshakeError::Closed { closed, .. } => {

@@ -12,6 +12,10 @@ use super::text::{Chain, Invisible};
 use crate::auth::AuthError;
 use crate::config::ConfigError;
 
+/// The default `initial_frame_max` of RabbitMQ 4.1 and later: the largest frame before
+/// connection.tune.
+pub(crate) const USUAL_LOGIN_MAX: usize = 8192;
+
 /// A step of the handshake. Errors use it to report where the handshake stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -66,16 +70,20 @@ pub enum HandshakeError {
     /// Client and server cannot agree on frame size or number of channels.
     #[error(transparent)]
     Tune(#[from] TuneError),
-    /// The login frame (connection.start-ok or connection.secure-ok) is larger than any broker accepts, so the client
-    /// did not send it.
+    /// The server refused what the client asked for in connection.tune-ok, such as a `frame_max` below 8,192.
+    TuneRefused(Arc<Closed>),
+    /// The login frame (connection.start-ok or connection.secure-ok) has more than 128 KiB, so the client did not send
+    /// it.
     LoginTooLarge {
         /// The size of the login frame in bytes, including the client properties.
         size: usize,
-        /// The size of the largest login frame that brokers accept.
+        /// The size of the largest login frame that the client sends.
         max: usize,
     },
-    /// The server ended the stream after the client sent a login frame (connection.start-ok or connection.secure-ok) of
-    /// more than 4,096 bytes. RabbitMQ before 4.1 does not accept such large login frames.
+    /// The server ended the connection after a login frame (connection.start-ok or connection.secure-ok) of more than
+    /// 4,096 bytes. RabbitMQ accepts 8,192 bytes unless its `initial_frame_max` is raised, and 4,096 before 4.1.
+    ///
+    /// Above 8,192 bytes, `Client::connect` fails at once with this error. A reconnect keeps trying.
     LoginProbablyTooLarge {
         /// The size of the login frame in bytes, including the client properties.
         size: usize,
@@ -135,14 +143,18 @@ impl fmt::Display for HandshakeError {
                 write!(f, "the server allows no more connections: {closed}")
             }
             HandshakeError::Tune(error) => error.fmt(f),
+            HandshakeError::TuneRefused(closed) => write!(
+                f,
+                "the server refused the frame_max, channel_max or heartbeat in connection.tune-ok: {closed}"
+            ),
             HandshakeError::LoginTooLarge { size, max } => write!(
                 f,
-                "the login frame has {size} bytes including the client properties, but brokers accept at most {max}"
+                "the login frame has {size} bytes including the client properties, but the client sends at most {max}"
             ),
             HandshakeError::LoginProbablyTooLarge { size, .. } => write!(
                 f,
-                "the stream ended after a login of {size} bytes: probably the server takes only 4096, as RabbitMQ does before 4.1, \
-                 or it refused the credentials"
+                "the connection ended after a login of {size} bytes: probably that exceeds the server's `initial_frame_max`, \
+                 by default {USUAL_LOGIN_MAX} in RabbitMQ and 4096 before 4.1, or the server refused the credentials"
             ),
             HandshakeError::FrameMaxProbablyRefused { frame_max, .. } => write!(
                 f,
@@ -185,6 +197,7 @@ impl HandshakeError {
             | HandshakeError::CredentialsProbablyRefused(closed)
             | HandshakeError::VirtualHostRefused(closed)
             | HandshakeError::TooManyConnections(closed)
+            | HandshakeError::TuneRefused(closed)
             | HandshakeError::LoginProbablyTooLarge { closed, .. }
             | HandshakeError::FrameMaxProbablyRefused { closed, .. }
             | HandshakeError::Closed { closed, .. } => Some(closed),

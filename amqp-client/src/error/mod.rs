@@ -8,7 +8,7 @@
 
 mod call;
 mod closed;
-mod handshake;
+pub(crate) mod handshake;
 pub(crate) mod reason;
 mod reply_text;
 mod text;

@@ -4,16 +4,15 @@ use std::sync::Arc;
 
 use amqp_codec::frame::FRAME_MIN_SIZE;
 use amqp_codec::link::handshake::ClientHandshake;
-use amqp_codec::{LongStr, ReplyCode, Table};
+use amqp_codec::{LongStr, MethodId, ReplyCode, Table};
 
 use super::login::Challenge;
 use crate::config::ConnectOptions;
 use crate::error::reason::Reason;
 use crate::error::{CloseCause, Closed, HandshakeError, Step};
 
-/// The largest frame that RabbitMQ 4.1 and later accept before connection.tune. Older versions accept at most
-/// [`FRAME_MIN_SIZE`]. If RabbitMQ receives a larger frame, it ends the connection without giving a reason.
-pub(super) const LOGIN_MAX: usize = 8192;
+/// The largest login that the client sends. This is RabbitMQ's default for all later frames.
+pub(super) const LOGIN_MAX: usize = 128 << 10;
 /// The smallest frame_max that RabbitMQ 4.1 and later accept.
 const MIN_FRAME_MAX: u32 = 8192;
 
@@ -85,7 +84,10 @@ impl Handshake {
             Handshake::Tune { .. } if closed.code == ReplyCode::ACCESS_REFUSED => {
                 HandshakeError::CredentialsRefused(closed)
             }
-            Handshake::Tune { size } if stream_ended && *size > FRAME_MIN_SIZE as usize => {
+            Handshake::Tune { size }
+                if *size > FRAME_MIN_SIZE as usize
+                    && (stream_ended || closed.code == ReplyCode::FRAME_ERROR) =>
+            {
                 HandshakeError::LoginProbablyTooLarge {
                     size: *size,
                     closed,
@@ -94,6 +96,9 @@ impl Handshake {
             // A server without the capability `authentication_failure_close` refuses credentials by closing the socket.
             Handshake::Tune { .. } if stream_ended => {
                 HandshakeError::CredentialsProbablyRefused(closed)
+            }
+            Handshake::OpenOk { .. } if closed.method == Some(MethodId::CONNECTION_TUNE_OK) => {
+                HandshakeError::TuneRefused(closed)
             }
             Handshake::OpenOk { .. } if closed.code == ReplyCode::NOT_ALLOWED => {
                 // RabbitMQ sends 530 both for a connection limit and for a refused virtual host.

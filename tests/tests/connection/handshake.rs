@@ -56,8 +56,15 @@ async fn small_frame_max(broker: &'static Broker) {
         _ => {
             let error = opened.unwrap_err();
             let tuning = error.handshake();
+            // Since 4.3.9 and 4.4.2, the broker says why.
             assert!(
-                matches!(tuning, Some(HandshakeError::FrameMaxProbablyRefused { .. })),
+                matches!(
+                    tuning,
+                    Some(
+                        HandshakeError::FrameMaxProbablyRefused { .. }
+                            | HandshakeError::TuneRefused(_)
+                    )
+                ),
                 "{error}"
             );
         }

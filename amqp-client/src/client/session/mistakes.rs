@@ -3,6 +3,7 @@
 use amqp_codec::{MethodId, ReplyCode};
 
 use crate::client::broker_errors::ErrorClass;
+use crate::error::handshake::USUAL_LOGIN_MAX;
 use crate::error::{
     Attempt, AttemptError, Closed, Error, ErrorKind, HandshakeError, TlsError, TlsReason,
 };
@@ -40,14 +41,16 @@ fn is_refusal(closed: &Closed) -> bool {
 
 /// One node gives these answers for its whole cluster.
 fn is_wrong_login(error: &HandshakeError) -> bool {
-    matches!(
-        error,
+    match error {
         HandshakeError::CredentialsRefused(_)
-            | HandshakeError::VirtualHostRefused(_)
-            | HandshakeError::Authentication(_)
-            | HandshakeError::Tune(_)
-            | HandshakeError::LoginTooLarge { .. }
-    )
+        | HandshakeError::VirtualHostRefused(_)
+        | HandshakeError::Authentication(_)
+        | HandshakeError::Tune(_)
+        | HandshakeError::TuneRefused(_)
+        | HandshakeError::LoginTooLarge { .. } => true,
+        HandshakeError::LoginProbablyTooLarge { size, .. } => *size > USUAL_LOGIN_MAX,
+        _ => false,
+    }
 }
 
 /// These answers count for one address only. The end of a stream is no answer: a broker that stops gives the same.

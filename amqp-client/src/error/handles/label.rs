@@ -131,6 +131,7 @@ pub(super) fn handshake(error: &HandshakeError) -> Label {
         HandshakeError::TooManyConnections(_) => "too many connections",
         HandshakeError::Config(error) => config(error),
         HandshakeError::Tune(_) => "limits not agreed",
+        HandshakeError::TuneRefused(_) => "frame_max or another limit refused",
         HandshakeError::LoginTooLarge { .. } => "login too large",
         HandshakeError::LoginProbablyTooLarge { .. } => "login probably too large",
         HandshakeError::FrameMaxProbablyRefused { .. } => "frame_max probably too small",

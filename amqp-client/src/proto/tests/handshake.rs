@@ -382,26 +382,31 @@ fn with_login_of(size: usize) -> Session {
     session
 }
 
-/// OAuth tokens make logins large. RabbitMQ accepts 8,192 bytes since 4.1, and 4,096 before.
+/// OAuth tokens make logins large, and an operator can raise RabbitMQ's limit for them.
 #[test]
-fn a_login_has_8192_bytes_at_most() {
-    let mut session = with_login_of(8192);
+fn a_login_has_128_kib_at_most() {
+    const MAX: usize = 131_072;
+    let mut session = with_login_of(MAX);
     assert!(session.sent().is_empty());
     let error = failure(&mut session);
-    let HandshakeError::LoginTooLarge { size, max: 8192 } = error else {
+    let HandshakeError::LoginTooLarge { size, max: MAX } = error else {
         panic!("{error:?}");
     };
     assert!(error.to_string().contains(&size.to_string()), "{error}");
 
-    // Shrink the login to exactly 8,192 bytes, which is the largest size that the client sends.
-    let mut session = with_login_of(8192 - (size - 8192));
-    assert_eq!(session.sent(), ["0 connection.start-ok"]);
-    session.cut();
-    match failure(&mut session) {
-        HandshakeError::LoginProbablyTooLarge { size: 8192, closed } => {
-            assert_eq!(closed.cause, Some(CloseCause::EndOfStream));
+    for says_why in [false, true] {
+        let mut session = with_login_of(MAX - (size - MAX));
+        assert_eq!(session.sent(), ["0 connection.start-ok"]);
+        match says_why {
+            true => session.feed(wire().connection_close(ReplyCode::FRAME_ERROR, "too large")),
+            false => session.cut(),
         }
-        other => panic!("{other:?}"),
+        let error = failure(&mut session);
+        let HandshakeError::LoginProbablyTooLarge { size: MAX, .. } = error else {
+            panic!("{error:?}");
+        };
+        let text = error.to_string();
+        assert!(text.contains("131072 bytes") && text.contains("initial_frame_max"));
     }
 }
 

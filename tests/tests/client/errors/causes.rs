@@ -9,16 +9,18 @@ use std::time::Duration;
 use amqp_broker::Broker;
 use amqp_client::client::{Client, ClientOptions, TopologyError, Transaction};
 use amqp_client::config::{Tls, Verify};
-use amqp_client::error::{CommitError, Error, ErrorKind, HandshakeError, Operation};
+use amqp_client::error::{CommitError, Error, ErrorKind, HandshakeError, Operation, Step};
 use amqp_client::{
     Binding, ConnectOptions, Connection, Consume, ExchangeDeclare, QueueDeclare, Topology,
 };
 use amqp_codec::MethodId;
+use amqp_test_support::handshake::play_until;
 use amqp_tests::address::private_host;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
+use crate::fixtures::scripted_server::{Servers, ready, scripted};
 use crate::support::{
     connect, cut, message, over_pipes, quick, reconnected, soon, stage, state_classic, stop, until,
 };
@@ -171,6 +173,30 @@ async fn the_time_limit_of_the_first_connect_names_a_small_frame_max() {
         "{error}"
     );
     assert!(format!("{error:#}").contains("at least 8192"), "{error:#}");
+}
+
+/// The server takes the login the first time, and then ends each connection after start-ok.
+#[tokio::test(start_paused = true)]
+async fn a_large_login_fails_a_first_connect_at_once_and_no_reconnect() {
+    let (options, mut servers) = scripted();
+    let options = options.secret_provider(async || {
+        Ok::<_, std::io::Error>(("t".repeat(12_000), Duration::from_secs(3600)))
+    });
+    let refuse = async |servers: &mut Servers| {
+        let mut peer = soon("a connection", servers.0.recv()).await.unwrap();
+        play_until(&mut peer, Step::Credentials).await;
+    };
+
+    let (connected, ()) = tokio::join!(Client::connect(options.clone()), refuse(&mut servers));
+    let error = connected.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Handshake, "{error:#}");
+    assert!(format!("{error:#}").contains("initial_frame_max"));
+
+    let (client, peer) = tokio::join!(connect(options), servers.accept());
+    drop(peer);
+    refuse(&mut servers).await;
+    let _peer = servers.accept().await;
+    ready(&client).await;
 }
 
 /// Makes each kind of call, and returns the errors.
