@@ -87,7 +87,9 @@ pub enum ClientEvent {
     /// - In an outage, the broker has taken back a message that a worker could not save, and the
     ///   topology has neither its delivery limit nor its dead-letter queue. That is reported once
     ///   for each outage, apart from each message that reaches the default limit.
-    /// - The retention of a stream has removed unread messages.
+    /// - The retention of a stream has removed unread messages. On RabbitMQ 4.4, the cause may
+    ///   instead be an `x-stream-initial-offset` that your topology does not state. The log then
+    ///   says so, and nothing is lost.
     /// - A worker on a stream has stopped, and could not park a failed message.
     /// - A durable queue of the topology has vanished, or a retry queue or parked queue that a
     ///   worker has declared. A queue that is exclusive, auto-delete or declared with `expires`

@@ -30,7 +30,10 @@ pub enum UsageError {
     #[error("the channel's mode does not allow this")]
     WrongMode,
     /// The connection already has the maximum number of open channels.
-    #[error("all {max} channels of the connection are open")]
+    #[error(
+        "all {max} channels of the connection are open: raise `channel_max` on the broker, and in \
+         the options if you set it, or spread the work over several clients or connections"
+    )]
     TooManyChannels {
         /// The negotiated `channel_max`, or what a limit of the user or the node leaves to a `Client`.
         max: u16,

@@ -50,6 +50,9 @@ pub(crate) struct Behaviour {
     pub(crate) ranks_consumers: bool,
     /// basic.get-ok tells how many messages are left.
     pub(crate) counts_in_get: bool,
+    /// The broker closes the connection if a channel has two messages of the largest size waiting
+    /// to be written as replies, and gets another method.
+    pub(crate) limits_pending_replies: bool,
     /// A channel handles what follows channel.open or confirm.select, even if that is sent before
     /// their replies. The broker refuses neither of them without closing the connection.
     pub(crate) reads_ahead: bool,
@@ -61,6 +64,8 @@ pub(crate) struct Behaviour {
     pub(crate) starts_at_oldest: bool,
     /// The offset of the first message of a stream.
     pub(crate) first_offset: u64,
+    /// The argument `x-stream-initial-offset` gives a new stream another first offset.
+    pub(crate) takes_initial_offset: bool,
     /// A passive declare tells the exact number of messages in a stream.
     pub(crate) counts_streams: bool,
     /// A stream may accept an exclusive consumer without keeping others out.
@@ -104,11 +109,13 @@ impl Behaviour {
         changes_prefetch: false,
         ranks_consumers: false,
         counts_in_get: false,
+        limits_pending_replies: false,
         reads_ahead: false,
         replies_directly: false,
         refuses_offset_without_stream: false,
         starts_at_oldest: false,
         first_offset: 0,
+        takes_initial_offset: false,
         counts_streams: false,
         streams_ignore_exclusive: true,
         misnumbers_stream_messages: true,
@@ -137,11 +144,13 @@ impl Behaviour {
                 changes_prefetch: false,
                 ranks_consumers: true,
                 counts_in_get: true,
+                limits_pending_replies: (major, minor) >= (4, 4),
                 reads_ahead: true,
                 replies_directly: true,
                 refuses_offset_without_stream: true,
                 starts_at_oldest: false,
                 first_offset: 0,
+                takes_initial_offset: (major, minor) >= (4, 4),
                 counts_streams: false,
                 streams_ignore_exclusive: true,
                 misnumbers_stream_messages: major < 4,
@@ -167,11 +176,13 @@ impl Behaviour {
                 changes_prefetch: true,
                 ranks_consumers: false,
                 counts_in_get: true,
+                limits_pending_replies: false,
                 reads_ahead: false,
                 replies_directly: true,
                 refuses_offset_without_stream: false,
                 starts_at_oldest: true,
                 first_offset: 1,
+                takes_initial_offset: false,
                 counts_streams: true,
                 streams_ignore_exclusive: false,
                 misnumbers_stream_messages: false,

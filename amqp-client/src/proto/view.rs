@@ -183,9 +183,9 @@ impl<P: PublishData> ChannelView<'_, P> {
         Ok(())
     }
 
-    /// Sends each get without waiting for the replies to earlier ones. All must be alike.
+    /// Sends gets without waiting for the replies to earlier ones, as far as the broker allows. All must be alike.
     pub(crate) fn pipeline_gets(&mut self, gets: Gets) {
-        self.channel.pipeline_gets(gets);
+        self.channel.pipeline_gets(gets, self.shared);
     }
 
     /// Lets calls follow channel.open at once, if the broker takes that. Returns whether it does.

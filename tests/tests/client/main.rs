@@ -11,6 +11,7 @@
 //! | [`dead_letters`] | queues of dead letters, listings and replays |
 //! | [`recovery`] | lost connections, channels, consumers and topology |
 //! | [`errors`] | the causes that errors name, and the broker's reply texts |
+//! | [`rabbitmq_4_4`] | what differs on that version |
 //! | [`stress`] | restarts, disorder and load, and clusters |
 //!
 //! [`fixtures`] has what these folders share.
@@ -59,6 +60,7 @@ mod delivery_limit;
 mod errors;
 mod fixtures;
 mod publishing;
+mod rabbitmq_4_4;
 mod recovery;
 mod stress;
 mod transactions;

@@ -100,7 +100,8 @@ async fn a_channel_that_was_refused_long_ago() {
     publish.await.unwrap_err();
     assert_eq!(
         client.health().to_string(),
-        "not ready: no channel for a publisher (the call cannot be made (too many channels): all 1 channels of the connection are open)"
+        "not ready: no channel for a publisher (the call cannot be made (too many channels): all 1 channels of the connection are open: \
+         raise `channel_max` on the broker, and in the options if you set it, or spread the work over several clients or connections)"
     );
     tokio::time::pause();
     tokio::time::advance(Duration::from_secs(11)).await;

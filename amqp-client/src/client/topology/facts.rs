@@ -49,6 +49,8 @@ pub(in crate::client) struct QueueFacts {
     pub(in crate::client) dead_letter_exchange: Fact,
     /// Whether dead letters get a routing key in place of their own.
     pub(in crate::client) dead_letter_key: Fact,
+    /// The argument `x-stream-initial-offset`, which no policy can set.
+    pub(in crate::client) initial_offset: Option<u64>,
 }
 
 /// What the broker has said about a queue.
@@ -136,6 +138,7 @@ impl QueueFacts {
             delivery_limit: limit.map(|limit| limit.try_into().unwrap_or(u64::MAX)),
             dead_letter_exchange: Fact::stated(arguments.contains_key("x-dead-letter-exchange")),
             dead_letter_key: Fact::stated(arguments.contains_key("x-dead-letter-routing-key")),
+            initial_offset: number("x-stream-initial-offset"),
         }
     }
 

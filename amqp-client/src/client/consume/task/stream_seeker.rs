@@ -222,14 +222,35 @@ impl StreamSeeker<'_> {
         pending().await
     }
 
-    fn is_origin(&self, message: Mark) -> bool {
-        message.offset <= self.broker().first_offset
+    /// The offset of the first message that the stream has ever had. `None` if somebody else may
+    /// have chosen it.
+    fn initial_offset(&self) -> Option<u64> {
+        let broker = self.broker();
+        let facts = self.client.topology.facts(self.shared.queue());
+        match facts.initial_offset {
+            _ if !broker.takes_initial_offset => Some(broker.first_offset),
+            None if facts.is_declared => Some(broker.first_offset),
+            stated => stated,
+        }
     }
 
-    /// Only the first offset is compared, because each replica applies the retention at its own
-    /// time.
+    /// The lowest offset that the stream of this message can have had. A stream that was made
+    /// before the broker knew of initial offsets has ignored its own.
+    fn lowest_offset(&self, message: Mark) -> u64 {
+        self.initial_offset()
+            .filter(|initial| *initial <= message.offset)
+            .unwrap_or(self.broker().first_offset)
+    }
+
+    fn is_origin(&self, message: Mark) -> bool {
+        message.offset <= self.lowest_offset(message)
+    }
+
+    /// Another offset alone proves nothing, unless it is the first, because each replica applies the
+    /// retention at its own time.
     fn contradicts_origin(&mut self, oldest: Mark) -> bool {
-        *self.bookmark.origin.get_or_insert(oldest) != oldest && self.is_origin(oldest)
+        let origin = *self.bookmark.origin.get_or_insert(oldest);
+        origin != oldest && (origin.offset == oldest.offset || self.is_origin(oldest))
     }
 
     /// Records the first message of a consumer, and reports what retention has removed before it.
@@ -242,16 +263,25 @@ impl StreamSeeker<'_> {
                 Some(0)
             }
             Start::At(StreamOffset::Offset(wanted)) => {
-                let wanted: u64 = wanted.max(self.broker().first_offset);
+                let wanted = wanted.max(self.lowest_offset(first));
                 Some(first.offset.saturating_sub(wanted))
             }
             // Nothing says at which offset the first consumer had begun.
             _ if self.bookmark.has_resumed => None,
             _ => Some(0),
         };
-        if lost != Some(0) {
-            self.client.report_loss(self.shared.queue(), lost);
+        if lost == Some(0) {
+            return;
         }
+        if self.bookmark.anchor.is_none() && self.initial_offset().is_none() {
+            tracing::warn!(
+                queue = %OneLine(self.shared.queue()),
+                offset = first.offset,
+                "the stream starts later than expected: nothing is lost if this offset is its \
+                 `x-stream-initial-offset`, which you can state in the topology"
+            );
+        }
+        self.client.report_loss(self.shared.queue(), lost);
     }
 
     /// Reports the messages that retention removes before the running consumer comes to them. Also

@@ -15,6 +15,9 @@ use crate::proto;
 /// The header that is set on a parked message if some of its sender's headers were dropped.
 const HEADERS_DROPPED: &str = "x-headers-dropped";
 
+/// The header until whose time a quorum queue of RabbitMQ 4.4 holds a message back.
+const DELIVERY_TIME: &str = "x-opt-delivery-time";
+
 pub(in crate::client) fn of(delivery: &proto::Delivery) -> Message {
     build_copy::of(delivery, Target::OtherQueue)
         // A quorum queue or stream keeps even a transient message on disk. A classic queue would not.
@@ -22,6 +25,8 @@ pub(in crate::client) fn of(delivery: &proto::Delivery) -> Message {
         // RabbitMQ before 4.0 could see a cycle when the copy leaves its retry queue, and drop it.
         .without_header("x-death")
         .without_header(original_route::OFFSET)
+        // The sender's time was meant for the first queue. A quorum queue would hide the copy.
+        .without_header(DELIVERY_TIME)
 }
 
 /// A copy that gives up headers until it can be published.
