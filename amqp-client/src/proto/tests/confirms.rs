@@ -494,13 +494,12 @@ fn a_406_names_the_publishes_that_it_describes() {
         let keys = amqp_codec::Array::from_iter(vec![amqp_codec::Value::from("key"); count]);
         message().header(header, keys)
     };
-    let imitation = "guest' but authenticated user was 'guest";
     #[rustfmt::skip]
     let rows = [
         ("message size 17 is larger than configured max size 16", Message::new([0; 16].to_vec()), Message::new([0; 17].to_vec())),
         ("message size 17 larger than max size 1", message(), Message::new([0; 17].to_vec())),
         ("user_id property set to 'guests' but authenticated user was 'guest'", message().user_id("guest"), message().user_id("guests")),
-        ("user_id property set to 'guest' but authenticated user was 'guest' but authenticated user was 'guest'", message().user_id("guest"), message().user_id(imitation)),
+        ("user_id property set to 'guest' too' but authenticated user was 'guest'", message().user_id("guest"), message().user_id("guest' too")),
         ("Message's user_id property 'bob' doesn't match actual user 'guest'", message(), message().user_id("bob")),
         ("invalid expiration '60': x': {leftover_string}", expiring("60"), expiring("60': x")),
         ("header 'BCC' has 65 entries, the limit is 64", with_keys("BCC", 64), with_keys("BCC", 65)),

@@ -175,16 +175,25 @@ async fn the_time_limit_of_the_first_connect_names_a_small_frame_max() {
     assert!(format!("{error:#}").contains("at least 8192"), "{error:#}");
 }
 
-/// The server takes the login the first time, and then ends each connection after start-ok.
+/// The server ends the stream after start-ok, as RabbitMQ does if that is too large.
 #[tokio::test(start_paused = true)]
 async fn a_large_login_fails_a_first_connect_at_once_and_no_reconnect() {
     let (options, mut servers) = scripted();
     let options = options.secret_provider(async || {
         Ok::<_, std::io::Error>(("t".repeat(12_000), Duration::from_secs(3600)))
     });
-    let refuse = async |servers: &mut Servers| {
+    let next_peer = async |servers: &mut Servers| {
         let mut peer = soon("a connection", servers.0.recv()).await.unwrap();
-        play_until(&mut peer, Step::Credentials).await;
+        peer.set_frame_max(1 << 14);
+        peer
+    };
+    let refuse = async |servers: &mut Servers| {
+        play_until(&mut next_peer(servers).await, Step::Credentials).await;
+    };
+    let accept = async |servers: &mut Servers| {
+        let mut peer = next_peer(servers).await;
+        peer.handshake(Default::default()).await;
+        peer
     };
 
     let (connected, ()) = tokio::join!(Client::connect(options.clone()), refuse(&mut servers));
@@ -192,10 +201,10 @@ async fn a_large_login_fails_a_first_connect_at_once_and_no_reconnect() {
     assert_eq!(error.kind(), ErrorKind::Handshake, "{error:#}");
     assert!(format!("{error:#}").contains("initial_frame_max"));
 
-    let (client, peer) = tokio::join!(connect(options), servers.accept());
+    let (client, peer) = tokio::join!(connect(options), accept(&mut servers));
     drop(peer);
     refuse(&mut servers).await;
-    let _peer = servers.accept().await;
+    let _peer = accept(&mut servers).await;
     ready(&client).await;
 }
 

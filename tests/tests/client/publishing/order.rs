@@ -205,23 +205,33 @@ mod unsent_batch {
         assert!(words.ends_with(&["unknown", "disconnected"]), "{words:?}");
     }
 
+    /// Gives a message for a queue a fault.
+    type Spoil = fn(&str, Message) -> Publication;
+
+    /// The broker's reply does not tell which message it was.
+    const UNNAMED: Spoil = |queue, message| {
+        Publication::new("", queue, message.reply_to("amq.rabbitmq.reply-to")).unwrap()
+    };
+
+    const FAULTS: [Spoil; 3] = [
+        UNNAMED,
+        |queue, message| Publication::new("", queue, message.user_id("nobody")).unwrap(),
+        |queue, message| Publication::new("missing", queue, message).unwrap(),
+    ];
+
     /// Publishes two refused messages and then two valid ones, with two in flight.
-    async fn two_refused_and_two_valid(
-        publisher: Publisher,
-        exchange: &str,
-        user: &str,
-    ) -> Vec<&'static str> {
+    async fn two_refused_and_two_valid(publisher: Publisher, spoil: Spoil) -> Vec<&'static str> {
         let publisher = publisher.in_flight(2, 1 << 20);
-        let refused = Publication::new(exchange, "work", numbered(9).user_id(user)).unwrap();
+        let refused = spoil("work", numbered(9));
         let outcomes = publish(Way::Batch, &publisher, [vec![refused; 2], work(2)].concat()).await;
         outcomes.iter().map(word).collect()
     }
 
     #[tokio::test]
     async fn goes_on_after_messages_that_the_broker_refuses() {
-        for (exchange, user) in [("", "nobody"), ("missing", "guest")] {
+        for spoil in FAULTS {
             let (broker, client) = stage().await;
-            let words = two_refused_and_two_valid(client.publisher(), exchange, user).await;
+            let words = two_refused_and_two_valid(client.publisher(), spoil).await;
             assert_eq!(words, ["invalid", "invalid", "ok", "ok"]);
             assert_eq!(stored(&broker), [0, 1]);
         }
@@ -230,18 +240,18 @@ mod unsent_batch {
     #[tokio::test]
     async fn with_one_attempt_stays_behind_messages_that_a_closed_channel_leaves_in_doubt() {
         let (broker, client) = stage().await;
-        let words = two_refused_and_two_valid(client.publisher().attempts(1), "", "nobody").await;
+        let words = two_refused_and_two_valid(client.publisher().attempts(1), UNNAMED).await;
         assert_eq!(words, ["unknown", "unknown", "no channel", "no channel"]);
         assert!(stored(&broker).is_empty());
     }
 
     async fn gets_past_bad_messages(stage: Stage) {
-        for (exchange, user) in [("", "nobody"), ("missing", "guest")] {
+        for spoil in FAULTS {
             let queue = Queue::new(stage, QueueType::Classic).await;
             let publisher = queue.client().await.publisher().in_flight(64, 1 << 20);
             let bad = [1, 300, 501];
             let publication = |number| match bad.contains(&number) {
-                true => Publication::new(exchange, &queue.name, numbered(number).user_id(user)),
+                true => Ok(spoil(&queue.name, numbered(number))),
                 false => Publication::new("", &queue.name, numbered(number)),
             };
 
@@ -308,9 +318,9 @@ mod unsent_batch {
         broker.queue("work").declare();
         let client = connect(over_pipes(quick(ConnectOptions::new()), broker.clone())).await;
         let publisher = client.publisher();
-        let forged = Publication::new("", "work", numbered(0).user_id("nobody")).unwrap();
+        let bad = UNNAMED("work", numbered(0));
 
-        let outcomes = publish(Way::Batch, &publisher, vec![forged; 10_000]).await;
+        let outcomes = publish(Way::Batch, &publisher, vec![bad; 10_000]).await;
 
         let words = Vec::from_iter(outcomes.iter().map(word));
         assert_eq!(words[..32], ["invalid"; 32]);
