@@ -15,8 +15,8 @@ use crate::output::secrets;
 #[derive(Debug, Args)]
 pub(crate) struct Common {
     /// Known deviations: the path of a file of up to 4 MiB; for a broker also rabbitmq-VERSION,
-    /// with 3.10, 3.13, 4.0, 4.1, 4.2 or 4.3. Without a profile, an extension of RabbitMQ counts only if
-    /// the broker announces it, or the client offers it.
+    /// with 3.10, 3.13, 4.0, 4.1, 4.2, 4.3 or 4.4. Without a profile, an extension of RabbitMQ
+    /// counts only if the broker announces it, or the client offers it.
     #[arg(long, value_name = "NAME|PATH", value_parser = no_url)]
     pub(crate) profile: Option<String>,
     /// Only checks whose names match one of these: `*/empty*`. The name of a group, as in --list, stands for all its checks.

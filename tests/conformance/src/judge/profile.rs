@@ -107,7 +107,8 @@ pub const SHIPPED: &[(&str, &str)] = &built_in![
     "rabbitmq-4.0",
     "rabbitmq-4.1",
     "rabbitmq-4.2",
-    "rabbitmq-4.3"
+    "rabbitmq-4.3",
+    "rabbitmq-4.4"
 ];
 
 impl Profile {

@@ -188,7 +188,7 @@ async fn wrong_arguments() {
         (&["--url", "amqp://localhost/a/b"], "one segment"),
         (
             &["--profile", "rabbitmq-1.0"],
-            "rabbitmq-3.10, rabbitmq-3.13, rabbitmq-4.0, rabbitmq-4.1, rabbitmq-4.2, rabbitmq-4.3",
+            "rabbitmq-3.10, rabbitmq-3.13, rabbitmq-4.0, rabbitmq-4.1, rabbitmq-4.2, rabbitmq-4.3, rabbitmq-4.4",
         ),
         (&["--filter", "no.such/check"], "no check has such a name"),
         (
