@@ -154,3 +154,41 @@ async fn a_topic_binding_of_4_3_has_at_most_two_hashes() {
         );
     }
 }
+
+/// The results are those of RabbitMQ 4.0.5, 4.3.6 and 4.4.2.
+#[tokio::test]
+async fn bindings_differ_by_the_types_of_their_arguments() {
+    use amqp_broker::codec::{Table, Value, table};
+
+    let group = |value: Value<'static>| table! { "group" => value };
+    let forward = table! { "a" => 1, "b" => 2 };
+    let backward = table! { "b" => 2, "a" => 1 };
+    let cases = [
+        (group(Value::I32(1)), group(Value::I32(1)), false),
+        (group(Value::I32(1)), group(Value::I64(1)), true),
+        (group(Value::I8(1)), group(Value::U8(1)), true),
+        (forward.clone(), backward.clone(), false),
+        (group(forward.into()), group(backward.into()), true),
+    ];
+    let binding = |arguments: &Table<'static>| {
+        let plain = Binding::queue("orders").to("one");
+        arguments.iter().fold(plain, |binding, (key, value)| {
+            binding.argument(&key.to_string(), value.into_owned())
+        })
+    };
+    for version in [Version::V4_0, Version::V4_3, Version::V4_4] {
+        for (first, second, are_two) in &cases {
+            let (_broker, channel) = start(version, "direct").await.unwrap();
+            channel.bind(binding(first)).await.unwrap();
+            channel.bind(binding(second)).await.unwrap();
+            channel.unbind(binding(second)).await.unwrap();
+
+            let outcome = send(&channel, "", Message::new("tea")).await;
+            assert_eq!(
+                matches!(outcome, Outcome::Acked),
+                *are_two,
+                "{version} {first:?} {second:?}"
+            );
+        }
+    }
+}

@@ -28,8 +28,23 @@ pub(super) struct Bindings(BTreeMap<(Name, Destination), Vec<Binding>>);
 
 #[derive(Debug)]
 struct Binding {
+    /// Sorted by key.
     arguments: Table<'static>,
     _memory: Gauge,
+}
+
+impl Binding {
+    /// RabbitMQ tells bindings apart by the type of each value too, so 1 in 32 bits is not 1 in 64.
+    fn has(&self, sorted_arguments: &Table<'_>) -> bool {
+        self.arguments.as_bytes() == sorted_arguments.as_bytes()
+    }
+}
+
+/// Like RabbitMQ, this leaves repeated keys and nested tables in their order.
+fn sorted(arguments: &Table<'_>) -> Table<'static> {
+    let mut entries = Vec::from_iter(arguments.iter());
+    entries.sort_by(|one, other| one.0.cmp(&other.0));
+    entries.into_iter().collect()
 }
 
 impl Bindings {
@@ -40,20 +55,19 @@ impl Bindings {
     /// Adds a binding, unless it exists.
     pub(super) fn add(&mut self, entry: (Name, Destination), arguments: &Table<'_>, memory: Gauge) {
         let same: &mut Vec<Binding> = self.0.entry(entry).or_insert_with(|| Vec::with_capacity(1));
-        if !same
-            .iter()
-            .any(|other| other.arguments.eq_as_map(arguments))
-        {
+        let arguments = sorted(arguments);
+        if !same.iter().any(|other| other.has(&arguments)) {
             same.push(Binding {
-                arguments: arguments.clone().into_owned(),
+                arguments,
                 _memory: memory,
             });
         }
     }
 
     pub(super) fn contains(&self, entry: &(Name, Destination), arguments: &Table<'_>) -> bool {
+        let arguments = sorted(arguments);
         let mut same = self.0.get(entry).into_iter().flatten();
-        same.any(|binding| binding.arguments.eq_as_map(arguments))
+        same.any(|binding| binding.has(&arguments))
     }
 
     /// Removes a binding. Returns whether it was the last one with this key and destination.
@@ -61,7 +75,8 @@ impl Bindings {
         let Some(same) = self.0.get_mut(entry) else {
             return false;
         };
-        same.retain(|binding| !binding.arguments.eq_as_map(arguments));
+        let arguments = sorted(arguments);
+        same.retain(|binding| !binding.has(&arguments));
         same.is_empty() && self.0.remove(entry).is_some()
     }
 
