@@ -38,7 +38,7 @@ pub(super) struct Consumer {
     /// Atomic, because `Connection::has_room` sets it through a shared reference.
     waits: AtomicBool,
     /// The client has got basic.cancel, but the consumer goes on.
-    is_cancel_announced: bool,
+    pub(super) is_cancel_announced: bool,
 }
 
 impl Consumer {

@@ -33,4 +33,6 @@ pub enum Quirk {
     /// not count. The connection goes on reading until the replies of all channels have eight
     /// times that size, whatever `output_max` is.
     LimitsPendingReplies,
+    /// An empty body frame amid a body closes the connection with 501.
+    RefusesEmptyBodyFrames,
 }

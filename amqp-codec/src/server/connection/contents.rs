@@ -7,8 +7,8 @@ use crate::content::{Announced, SmallContent};
 use crate::server::channel::{Channel, Mode};
 use crate::server::fault::Fault;
 use crate::server::ledger::cost;
-use crate::server::{Decision, Event, Message, Publish, PublishId};
-use crate::{Content, ReplyCode, basic};
+use crate::server::{Decision, Event, Message, Publish, PublishId, Quirk};
+use crate::{Content, MethodId, ReplyCode, basic};
 
 impl<D> Connection<D> {
     /// Starts a message whose other frames follow.
@@ -62,6 +62,14 @@ impl<D> Connection<D> {
         };
         let is_skipped = channel.assembler.is_skipping();
         let content = channel.assembler.body(payload, source)?;
+        if payload.is_empty() && self.config.imitates(Quirk::RefusesEmptyBodyFrames) {
+            let text = "empty content body frame while content body is incomplete";
+            self.close(
+                MethodId::BASIC_PUBLISH,
+                &Fault::new(ReplyCode::FRAME_ERROR, text),
+            );
+            return Ok(());
+        }
         match is_skipped {
             true => Ok(()),
             false => self.assembled(number, payload.len(), content),

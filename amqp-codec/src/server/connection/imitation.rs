@@ -42,6 +42,23 @@ impl<D> Connection<D> {
         understands
     }
 
+    /// Whether the consumer still exists after [`announce_cancel`](Self::announce_cancel).
+    pub fn is_cancel_announced(&self, consumer: ConsumerId) -> bool {
+        let channel = self.find(consumer.channel);
+        let found = channel.and_then(|channel| channel.consumers.get(consumer.serial));
+        found.is_some_and(|found| found.is_cancel_announced)
+    }
+
+    /// Ends a consumer as if its client had answered [`announce_cancel`](Self::announce_cancel).
+    /// Nothing is sent, and [`Event::Cancelled`](crate::server::Event::Cancelled) follows. Does
+    /// nothing for any other consumer.
+    pub fn finish_announced_cancel(&mut self, consumer: ConsumerId) {
+        if self.is_cancel_announced(consumer) {
+            self.finish_cancel(consumer.channel, Some(consumer.serial));
+            self.to_poll = true;
+        }
+    }
+
     /// Like [`fail`](Self::fail), for an error that no method of the client has caused, such as a
     /// timeout. The close names class 0 and method 0.
     pub fn fail_without_method(&mut self, channel: ChannelId, code: ReplyCode, text: &str) {

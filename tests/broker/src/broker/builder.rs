@@ -24,6 +24,7 @@ pub struct Builder {
     definitions: Definitions,
     memory_max: usize,
     transaction_messages_max: Option<usize>,
+    closes_channel_at_timeout: bool,
     version: Version,
     permitted: Vec<DeprecatedFeature>,
     tls: Option<Tls>,
@@ -66,6 +67,7 @@ impl Broker {
             definitions: Definitions::default(),
             memory_max: 1 << 30,
             transaction_messages_max: None,
+            closes_channel_at_timeout: false,
             version: Version::default(),
             permitted: Vec::new(),
             tls: None,
@@ -99,8 +101,8 @@ impl Builder {
         self
     }
 
-    /// Permits a feature that RabbitMQ 4.3 denies by default, like `deprecated_features.permit` in
-    /// a node's configuration. The other versions permit them all.
+    /// Permits a feature that RabbitMQ denies by default since 4.3, like
+    /// `deprecated_features.permit` in a node's configuration. The other versions permit them all.
     pub fn permit_deprecated(mut self, feature: DeprecatedFeature) -> Self {
         self.permitted.push(feature);
         self
@@ -185,13 +187,22 @@ impl Builder {
     }
 
     /// Limits the publishes of one transaction, like `channel_tx_message_max` of RabbitMQ 4.3.6.
-    /// Default: 10,000 as [`Version::V4_3`], and no limit as any other version.
+    /// Default: 10,000 as [`Version::V4_3`] and [`Version::V4_4`], and no limit as any other
+    /// version.
     ///
     /// The first publish above the limit closes its channel with 406, and the transaction is
     /// discarded. Unroutable messages count, and acks do not. A commit or a rollback starts the
     /// count again. A limit of 0 refuses every publish in a transaction.
     pub fn transaction_messages_max(mut self, max: usize) -> Self {
         self.transaction_messages_max = Some(max);
+        self
+    }
+
+    /// Closes the channel with 406 after a consumer timeout, instead of cancelling the consumer,
+    /// like `consumer_timeout_response = close_channel` since RabbitMQ 4.3.7. As
+    /// [`Version::V4_0`], the broker always does that.
+    pub fn close_channel_at_consumer_timeout(mut self) -> Self {
+        self.closes_channel_at_timeout = true;
         self
     }
 
@@ -238,7 +249,8 @@ impl Builder {
         let address = listener.local_addr()?;
         let secure = self.tls.is_some();
         if self.version.rules().checks_imports {
-            self.definitions.leave_out_refused(&mut self.users);
+            self.definitions
+                .leave_out_refused(&mut self.users, self.version);
         }
         let mut shared = Shared::new(
             self.config,
@@ -251,6 +263,7 @@ impl Builder {
         if let Some(max) = self.transaction_messages_max {
             shared.transaction_messages_max = max;
         }
+        shared.closes_channel_at_timeout = self.closes_channel_at_timeout;
         let shared = Arc::new(shared);
         let left_out = self.definitions.apply(&shared);
         let left_out =

@@ -225,6 +225,24 @@ impl Remote {
         true
     }
 
+    /// Sends basic.cancel. With a timeout, does that only once, and ends the consumer unless the
+    /// client answers in time. Returns false if the client would not understand.
+    pub(crate) fn announce_cancel(self, answer_timeout: Option<Duration>) -> bool {
+        let Some(timeout) = answer_timeout else {
+            return self.link.tell(|protocol| protocol.announce_cancel(self.id));
+        };
+        if self.link.protocol().is_cancel_announced(self.id) {
+            return true;
+        }
+
+        let understands = self.link.tell(|protocol| protocol.announce_cancel(self.id));
+        let link = Arc::clone(&self.link);
+        self.link.later(timeout, move || {
+            link.tell(|protocol| protocol.finish_announced_cancel(self.id));
+        });
+        understands
+    }
+
     /// Drops the copy that waits for a consumer that has ended.
     pub(crate) fn forget_copy(&self) {
         lock(&self.link.copies).remove(&self.id);

@@ -201,7 +201,7 @@ impl Broker {
     /// password need not be known yet.
     ///
     /// On [`Version::V4_0`], a connection that has not replaced it stays open, and gets the channel error 403 for all that
-    /// needs a permission. On [`Version::V4_3`], it is closed with 320.
+    /// needs a permission. Since [`Version::V4_3`], it is closed with 320.
     pub fn expire_password(&self, user: &str, password: &str) {
         self.shared
             .set_validity(Secret::new(user, password), Validity::Expired);

@@ -3,8 +3,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 use std::time::SystemTime;
 
-use amqp_codec::server::{ChannelId, Config, Connection, Quirk};
-use amqp_codec::{ReplyCode, Table};
+use amqp_codec::server::{ChannelId, Config, Connection, Decision, Quirk};
+use amqp_codec::{ReplyCode, Table, Value};
 use tokio::sync::Notify;
 
 use super::access::Users;
@@ -32,6 +32,8 @@ pub(crate) struct Shared {
     memory_max: usize,
     /// How many publishes one transaction may have.
     pub(crate) transaction_messages_max: usize,
+    /// A consumer timeout never cancels the consumer instead.
+    pub(crate) closes_channel_at_timeout: bool,
     blocks: Mutex<Blocks>,
     /// Set by [`Broker::block`](crate::Broker::block), if this broker refuses instead of blocking.
     pub(crate) is_low_on_disk: AtomicBool,
@@ -87,6 +89,7 @@ impl Shared {
             gauge,
             memory_max,
             transaction_messages_max: version.rules().transaction_messages_max,
+            closes_channel_at_timeout: false,
             blocks: Mutex::default(),
             is_low_on_disk: AtomicBool::new(false),
             timer,
@@ -124,14 +127,22 @@ impl Shared {
             timeout,
         }: Overdue<Remote>,
     ) {
-        if consumer.is_some_and(|it| it.link.tell(|protocol| protocol.announce_cancel(it.id))) {
+        let rules = self.version.rules();
+        if !self.closes_channel_at_timeout
+            && consumer.is_some_and(|consumer| consumer.announce_cancel(rules.cancel_ok_timeout))
+        {
             return;
         }
+
+        let value = match timeout {
+            _ if !rules.names_timeout => String::new(),
+            Some(timeout) => format!("Timeout value used: {} ms. ", timeout.as_millis()),
+            None => "Timeout value used: -1 ms. ".to_owned(),
+        };
         let text = format!(
-            "delivery acknowledgement on channel {} timed out. Timeout value used: {} ms. This timeout value can be \
+            "delivery acknowledgement on channel {} timed out. {value}This timeout value can be \
              configured, see consumers doc guide to learn more",
             origin.channel.number(),
-            timeout.map_or("-1".to_owned(), |timeout| timeout.as_millis().to_string()),
         );
         let link = lock(&self.connections)
             .as_ref()
@@ -283,7 +294,13 @@ fn with_compatibility(
     if config.channel_max == Config::default().channel_max {
         config.channel_max = version.rules().channel_max;
     }
+    if version.rules().names_large_publish {
+        config.decisions.push(Decision::TooLarge);
+    }
     let properties = &mut config.server_properties;
+    if version.rules().cancel_ok_timeout.is_some() {
+        add_capability(properties, "accept_consumer_cancel_ok");
+    }
     if properties.get_str("product") == Some(env!("CARGO_PKG_NAME")) {
         match version.rules().behaves_like {
             // The key is short enough.
@@ -292,6 +309,16 @@ fn with_compatibility(
         }
     }
     config
+}
+
+/// Leaves properties without capabilities as they are.
+fn add_capability(properties: &mut Table<'static>, name: &'static str) {
+    if let Some(Value::Table(capabilities)) = properties.get("capabilities") {
+        let mut capabilities = capabilities.into_owned();
+        // The keys are short enough.
+        _ = capabilities.insert(name, true);
+        _ = properties.insert("capabilities", capabilities);
+    }
 }
 
 /// Closes connections like a broker that an operator stops. Those that a test has silenced are cut.

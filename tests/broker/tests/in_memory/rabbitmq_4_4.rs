@@ -2,9 +2,9 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use amqp_broker::codec::{Table, Value, basic, queue, server, short, table};
+use amqp_broker::codec::{Array, Decimal, Table, Value, basic, queue, server, short, table};
 use amqp_broker::{Broker, Queue, Refusal, Version};
-use amqp_client::{Consume, StreamOffset};
+use amqp_client::{Binding, Consume, Message, Outcome, QueueDeclare, StreamOffset};
 use tokio::time::sleep;
 
 use crate::client::*;
@@ -167,12 +167,15 @@ async fn a_stream_begins_at_its_initial_offset() {
 #[tokio::test]
 async fn arguments_that_only_4_4_refuses() {
     const OFFSET: &str = "x-stream-initial-offset";
+    const SEGMENT: &str = "x-stream-max-segment-size-bytes";
     const TAG: &str = "x-member-placement-tag";
     #[rustfmt::skip]
     let cases = [
         ("stream", OFFSET, Value::I64(1 << 62), Some("Exceeded max value for x-stream-initial-offset")),
         ("stream", OFFSET, Value::I64(-1), Some("{value_negative,-1}")),
         ("classic", OFFSET, Value::I64(0), Some("of queue type rabbit_classic_queue")),
+        ("stream", SEGMENT, Value::I64(4095), Some("is below the minimum of 4096")),
+        ("stream", SEGMENT, Value::I64(4096), None),
         ("quorum", TAG, Value::from("zone"), None),
         ("quorum", TAG, Value::from(""), Some("invalid_member_placement_tag_arg")),
         ("quorum", TAG, Value::I64(1), Some("{unacceptable_type,long}")),
@@ -188,5 +191,156 @@ async fn arguments_that_only_4_4_refuses() {
             .as_ref()
             .map(|refusal| reason.is_some_and(|reason| refusal.text.ends_with(reason)));
         assert_eq!(fits, reason.map(|_| true), "{kind} {key}: {refusal:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_stream_drops_decimals_at_any_depth() {
+    let price = || Value::Decimal(Decimal { scale: 1, value: 5 });
+    let list = |items: &[Value<'static>]| Array::from_iter(items.iter().cloned());
+    let headers = table! {
+        "price" => price(),
+        "x-list" => list(&[price(), Value::I32(1), list(&[price()]).into()]),
+        "x-table" => table! { "price" => price(), "count" => 1 },
+    };
+    let expected = table! {
+        "x-list" => list(&[Value::I32(1), list(&[]).into()]),
+        "x-table" => table! { "count" => 1 },
+        "x-stream-offset" => 0,
+    };
+    let broker = start(Version::V4_4).await;
+    let stream = declare(&broker, "events", "stream", table! {}).unwrap();
+    assert!(put(&stream, "tea", headers));
+
+    let channel = connect(&broker, "reader")
+        .await
+        .open_channel()
+        .await
+        .unwrap();
+    let consume = Consume::new("events")
+        .prefetch(1)
+        .stream_offset(StreamOffset::First);
+    let delivery = next(&mut channel.consume(consume).await.unwrap()).await;
+    let headers = delivery.headers().unwrap();
+    assert!(headers.eq_as_map(&expected), "{headers:?}");
+}
+
+#[tokio::test]
+async fn cc_and_bcc_have_at_most_64_entries() {
+    for (version, name, count, is_refused) in [
+        (Version::V4_4, "CC", 64, false),
+        (Version::V4_4, "CC", 65, true),
+        (Version::V4_4, "BCC", 65, true),
+        (Version::V4_3, "CC", 65, false),
+    ] {
+        let broker = start(version).await;
+        let channel = publisher(&broker).await;
+        let message =
+            Message::new("tea").header(name, Array::from_iter((0..count).map(Value::I32)));
+        let outcome = channel.publish("", "orders", message).await.unwrap().await;
+
+        let text = format!("header '{name}' has 65 entries, the limit is 64");
+        let has_text = outcome
+            .into_result()
+            .err()
+            .map(|error| format!("{error:#}").contains(&text));
+        assert_eq!(
+            has_text,
+            is_refused.then_some(true),
+            "{version} {name} {count}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_message_reaches_at_most_two_reply_addresses() {
+    const REPLY_TO: &str = "amq.rabbitmq.reply-to";
+    for (version, expected) in [(Version::V4_3, 3), (Version::V4_4, 2)] {
+        let broker = start(version).await;
+        let mut requesters = Vec::new();
+        for _ in 0..3 {
+            let channel = publisher(&broker).await;
+            let replies = channel
+                .consume(Consume::new(REPLY_TO).no_ack())
+                .await
+                .unwrap();
+            let request = channel
+                .publish("", "orders", Message::new("tea").reply_to(REPLY_TO))
+                .await;
+            assert!(matches!(request.unwrap().await, Outcome::Acked));
+            requesters.push((channel, replies));
+        }
+        let requests = broker.queue("orders").messages();
+        let address =
+            |request: &server::Message| request.properties().reply_to.unwrap().to_string();
+        let addresses = Vec::from_iter(requests.iter().map(address));
+
+        // A second reply to each address shows that the first will not come any more.
+        let server = publisher(&broker).await;
+        let to_all = Message::new("all")
+            .header("CC", Array::from_iter(addresses.iter().map(String::as_str)));
+        let confirm = server.publish("", "", to_all).await.unwrap();
+        assert!(matches!(confirm.await, Outcome::Acked));
+        let mut reached = 0;
+        for (address, (_, replies)) in addresses.iter().zip(&mut requesters) {
+            let confirm = server
+                .publish("", address, Message::new("one"))
+                .await
+                .unwrap();
+            assert!(matches!(confirm.await, Outcome::Acked));
+            reached += usize::from(next(replies).await.body() == b"all");
+        }
+        assert_eq!(reached, expected, "{version}");
+    }
+}
+
+#[tokio::test]
+async fn a_server_named_queue_takes_a_prefix() {
+    let longest = "p".repeat(64);
+    let too_long = "p".repeat(65);
+    for (version, name, prefix, expected) in [
+        (Version::V4_4, "", "bill\ning", Ok("billing-")),
+        (Version::V4_4, "", &longest, Ok(&*longest)),
+        (Version::V4_4, "", "", Ok("amq.gen-")),
+        (
+            Version::V4_4,
+            "",
+            &too_long,
+            Err("p' exceeds the 64-byte limit"),
+        ),
+        (Version::V4_4, "named", &too_long, Ok("named")),
+        (Version::V4_3, "", "billing", Ok("amq.gen-")),
+    ] {
+        let broker = start(version).await;
+        let declare = QueueDeclare::new(name)
+            .exclusive()
+            .argument("x-name-prefix", prefix.to_owned());
+        match (
+            publisher(&broker).await.queue_declare(declare).await,
+            expected,
+        ) {
+            (Ok(queue), Ok(start)) if queue.name.to_string().starts_with(start) => {}
+            (Err(error), Err(text)) if format!("{error:#}").contains(text) => {}
+            (declared, _) => panic!("{version} {prefix:?}: {declared:?}"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_refusal_of_a_wrong_x_match_cuts_a_long_value() {
+    for (version, letter, count, shown, end) in [
+        (Version::V4_4, "a", 36, 36, "\">>"),
+        (Version::V4_4, "a", 37, 36, "\"...>>"),
+        (Version::V4_4, "é", 40, 36, "\"/utf8...>>"),
+        (Version::V4_3, "a", 37, 37, "\">>"),
+    ] {
+        let broker = start(version).await;
+        let binding = Binding::queue("orders")
+            .to("amq.match")
+            .argument("x-match", letter.repeat(count));
+        let error = publisher(&broker).await.bind(binding).await.unwrap_err();
+
+        let text = format!("value <<\"{}{end}; expected", letter.repeat(shown));
+        assert!(format!("{error:#}").contains(&text), "{error:#}");
     }
 }

@@ -104,6 +104,29 @@ async fn as_4_3_it_refuses_what_the_import_refuses() {
 }
 
 #[tokio::test]
+async fn the_import_of_4_4_has_other_limits() {
+    let segment = |bytes: u32| policy(json!({"stream-max-segment-size-bytes": bytes}));
+    // How many parts 4.3 and 4.4 leave out.
+    let mut cases = vec![
+        (segment(4095), [0, 1]),
+        (segment(4096), [0, 0]),
+        (policy(json!({"member-placement-tag": "zone"})), [1, 0]),
+        (policy(json!({"member-placement-tag": ""})), [1, 1]),
+        (
+            operator_policy(json!({"member-placement-tag": "zone"})),
+            [1, 0],
+        ),
+    ];
+    cases.extend(with_pattern(&"a".repeat(4096)).map(|file| (file, [1, 0])));
+    cases.extend(with_pattern(&"a".repeat(4097)).map(|file| (file, [1, 1])));
+    for (file, expected) in cases {
+        let old = left_out(Version::V4_3, &file).await;
+        let new = left_out(Version::V4_4, &file).await;
+        assert_eq!([old.len(), new.len()], expected, "{file}");
+    }
+}
+
+#[tokio::test]
 async fn what_is_valid_or_has_no_effect_loads() {
     let parameter = |component, value| json!({"parameters": [{"component": component, "name": "limits", "value": value}]});
     let files = [

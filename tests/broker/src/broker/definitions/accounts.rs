@@ -8,7 +8,7 @@ use super::super::access::Permissions;
 use super::super::hashes::{Hashing, Password};
 use super::super::pattern::PatternError;
 use super::file::Reader;
-use super::import_rules::check_patterns;
+use super::import_rules::{Checked, check_patterns};
 use super::{ExportedPermission, Step, warn};
 use crate::json::{FromJson as _, Object, printable};
 
@@ -103,12 +103,9 @@ impl Reader<'_> {
                 .leave_out(&label, &format!("a pattern is not supported: {error}")),
             Ok(permissions) => {
                 self.users.permit(user, host, permissions);
-                let refused = &mut self.definitions.refused_permissions;
                 let key = (user.to_owned(), host.to_owned());
-                match checked {
-                    Ok(()) => refused.remove(&key),
-                    Err(reason) => refused.insert(key, reason),
-                };
+                let checked = Checked::from(checked).with_patterns(&patterns);
+                self.definitions.checked_permissions.insert(key, checked);
             }
         }
         self.finish(&label, item);

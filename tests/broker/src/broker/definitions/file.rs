@@ -8,6 +8,7 @@ use super::super::access::Users;
 use super::super::builder::Builder;
 use super::super::hashes::Hashing;
 use super::super::pattern::{Compiler, OutOfTime, Work, check_size};
+use super::import_rules::Checked;
 use super::{Definitions, DefinitionsError, Item, Step};
 use crate::json::{FromJson as _, Object, printable};
 
@@ -254,12 +255,12 @@ impl Reader<'_> {
     }
 
     /// `checked` is the verdict of `import_rules`.
-    pub(super) fn add(&mut self, host: &str, label: &str, step: Step, checked: Result<(), String>) {
+    pub(super) fn add(&mut self, host: &str, label: &str, step: Step, checked: impl Into<Checked>) {
         self.definitions.items.push(Item {
             host: host.to_owned(),
             label: label.to_owned(),
             step,
-            refusal: checked.err(),
+            checked: checked.into(),
         });
     }
 

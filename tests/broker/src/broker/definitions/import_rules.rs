@@ -1,10 +1,10 @@
-//! What the import of RabbitMQ 4.3 refuses, although this broker could make sense of it.
+//! What the import of RabbitMQ refuses since 4.3, although this broker could make sense of it.
 
 use amqp_codec::{Table, Value};
 
-const PATTERN_BYTES_MAX: usize = 1024;
+use super::super::host::Version;
 
-const OPERATOR_KEYS: [&str; 14] = [
+const OPERATOR_KEYS: [&str; 15] = [
     "expires",
     "message-ttl",
     "max-length",
@@ -16,12 +16,64 @@ const OPERATOR_KEYS: [&str; 14] = [
     "overflow",
     "queue-master-locator",
     "target-group-size",
+    "member-placement-tag",
     "delayed-retry-type",
     "delayed-retry-min",
     "delayed-retry-max",
 ];
 
 const LEADER_LOCATORS: [&str; 4] = ["client-local", "balanced", "random", "least-leaders"];
+
+/// What decides whether an import takes an item. A file is read before the version is known.
+#[derive(Clone)]
+pub(super) struct Checked {
+    /// The result of the checks that all versions make.
+    result: Result<(), String>,
+    longest_pattern: usize,
+    segment_bytes: Option<i64>,
+}
+
+impl From<Result<(), String>> for Checked {
+    fn from(result: Result<(), String>) -> Self {
+        Self {
+            result,
+            longest_pattern: 0,
+            segment_bytes: None,
+        }
+    }
+}
+
+impl Checked {
+    /// Adds the patterns of a policy or of permissions.
+    pub(super) fn with_patterns(mut self, patterns: &[String]) -> Self {
+        self.longest_pattern = patterns.iter().map(String::len).max().unwrap_or(0);
+        self
+    }
+
+    /// Adds the definition of a policy.
+    pub(super) fn with_definition(mut self, definition: &Table<'_>) -> Self {
+        self.segment_bytes = definition.get_i64("stream-max-segment-size-bytes");
+        self
+    }
+
+    /// Why the import of this version refuses the item.
+    pub(super) fn refusal(&self, version: Version) -> Option<String> {
+        let rules = version.rules();
+        if self.longest_pattern > rules.pattern_bytes_max {
+            return Some(format!(
+                "a pattern exceeds {} bytes",
+                rules.pattern_bytes_max
+            ));
+        }
+        if self
+            .segment_bytes
+            .is_some_and(|bytes| bytes < rules.segment_bytes_min)
+        {
+            return Some("the value of stream-max-segment-size-bytes is not valid".to_owned());
+        }
+        self.result.clone().err()
+    }
+}
 
 /// Compiles every pattern, however long. The user of an export may do that too, so its time must
 /// count against the limit of the definitions.
@@ -34,9 +86,6 @@ pub(super) fn check_patterns(patterns: &[String]) -> Result<(), String> {
 
 fn check_pattern(pattern: &str) -> Result<(), String> {
     match pcre2::bytes::Regex::new(pattern) {
-        _ if pattern.len() > PATTERN_BYTES_MAX => {
-            Err(format!("a pattern exceeds {PATTERN_BYTES_MAX} bytes"))
-        }
         Ok(_) => Ok(()),
         Err(error) => Err(format!("only an older Erlang accepts the pattern: {error}")),
     }
@@ -113,6 +162,7 @@ fn fits(key: &str, value: &Value<'_>) -> bool {
         "queue-version" => within(1, 2),
         "stream-filter-size-bytes" => within(16, 255),
         "stream-max-segment-size-bytes" => within(0, 3_000_000_000),
+        "member-placement-tag" => value.as_str().is_some_and(|tag| !tag.is_empty()),
         "queue-mode" => one_of(&["default", "lazy"]),
         "queue-leader-locator" => one_of(&LEADER_LOCATORS),
         "queue-master-locator" => one_of(&LEADER_LOCATORS) || one_of(&["min-masters"]),

@@ -15,7 +15,9 @@ use std::fmt::Write as _;
 use amqp_codec::{ShortStr, Table, exchange, queue, short};
 
 use super::access::{Access, Users};
-use super::host::{Client, ConnectionId, Policy, Subscriber, VirtualHost, type_by_default};
+use super::host::{
+    Client, ConnectionId, Policy, Subscriber, Version, VirtualHost, type_by_default,
+};
 use super::pattern::{Budget, Compiler, Pattern};
 use super::refusal::Refusal;
 use super::server::Shared;
@@ -24,6 +26,7 @@ pub use export::{Export, ExportedBinding, ExportedExchange, ExportedQueue, Polic
 pub use exported_permission::ExportedPermission;
 pub use exported_policy::ExportedPolicy;
 pub(super) use file::read;
+use import_rules::Checked;
 
 /// Why definitions were not loaded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -89,8 +92,8 @@ pub(super) struct Definitions {
     policies: Vec<(ExportedPolicy, Option<Pattern>)>,
     patterns: Compiler,
     budget: Budget,
-    /// Why the import of RabbitMQ 4.3 refuses the permissions of a user in a virtual host.
-    refused_permissions: BTreeMap<(String, String), String>,
+    /// Whether RabbitMQ's import takes the permissions of a user in a virtual host.
+    checked_permissions: BTreeMap<(String, String), Checked>,
     /// The default queue types that are in the `metadata` of their virtual hosts.
     imported_default_types: BTreeMap<String, String>,
     /// An export has no users, so it only lists their permissions.
@@ -105,8 +108,7 @@ struct Item {
     /// What a user calls it: `queue "orders" in "/"`.
     label: String,
     step: Step,
-    /// Why the import of RabbitMQ 4.3 refuses it, by `import_rules`.
-    refusal: Option<String>,
+    checked: Checked,
 }
 
 #[derive(Clone)]
@@ -145,11 +147,13 @@ impl Definitions {
             .push(printable(&format!("{label}: {reason}")));
     }
 
-    /// Leaves out what the import of RabbitMQ 4.3 refuses.
-    pub(super) fn leave_out_refused(&mut self, users: &mut Users) {
-        for ((user, host), reason) in std::mem::take(&mut self.refused_permissions) {
-            users.revoke(&user, &host);
-            self.leave_out(&permissions_label(&user, &host), &reason);
+    /// Leaves out what the import of this version refuses.
+    pub(super) fn leave_out_refused(&mut self, users: &mut Users, version: Version) {
+        for ((user, host), checked) in std::mem::take(&mut self.checked_permissions) {
+            if let Some(reason) = checked.refusal(version) {
+                users.revoke(&user, &host);
+                self.leave_out(&permissions_label(&user, &host), &reason);
+            }
         }
         for mut item in std::mem::take(&mut self.items) {
             // The import does not take 1e6 for an integer, so the declaration refuses it.
@@ -161,7 +165,7 @@ impl Definitions {
             {
                 declare.arguments = written_arguments.clone();
             }
-            match &item.refusal {
+            match &item.checked.refusal(version) {
                 Some(reason) => self.leave_out(&item.label, reason),
                 None => self.items.push(item),
             }

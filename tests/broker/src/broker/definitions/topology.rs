@@ -5,7 +5,9 @@ use amqp_codec::{ShortStr, Table, exchange, queue};
 use super::super::host::Policy;
 use super::super::pattern::PatternError;
 use super::file::{Reader, has_limit, ignore};
-use super::import_rules::{check_arguments, check_operator_policy, check_patterns, check_policy};
+use super::import_rules::{
+    Checked, check_arguments, check_operator_policy, check_patterns, check_policy,
+};
 use super::{ExportedPolicy, Step, policy_label, warn};
 use crate::json::{Object, whole};
 
@@ -93,6 +95,9 @@ impl Reader<'_> {
                 if is_operator_policy {
                     checked = checked.and(check_operator_policy(&definition, priority));
                 }
+                let checked = Checked::from(checked)
+                    .with_patterns(texts)
+                    .with_definition(&definition);
                 self.add(&written.virtual_host, &label, Step::Policy(policy), checked);
             }
             Err(error @ PatternError::Unsupported(_)) => {

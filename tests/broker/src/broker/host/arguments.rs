@@ -313,6 +313,12 @@ fn check_stream(arguments: &Table<'_>, rules: &Rules, version: Version) -> Resul
         let text = "Exceeded max value for x-stream-max-segment-size-bytes";
         return Err(Refusal::precondition(text));
     }
+    let min = version.rules().segment_bytes_min;
+    if segment.is_some_and(|bytes| bytes < min) {
+        return Err(Refusal::precondition(format!(
+            "Value for x-stream-max-segment-size-bytes is below the minimum of {min}"
+        )));
+    }
     let filter = arguments.get("x-stream-filter-size-bytes");
     if filter.is_some_and(|bytes| !matches!(bytes.as_i64(), Some(16..=255))) {
         let text = format!(

@@ -8,7 +8,7 @@ use super::gauge::Gauge;
 use super::held::QueueId;
 use super::name::Name;
 use super::rules::Version;
-use super::value::{erlang, type_name};
+use super::value::{erlang_cut, type_name};
 
 /// An exchange with the bindings that lead away from it.
 #[derive(Debug)]
@@ -173,10 +173,12 @@ impl Exchange {
         key: &ShortStr<'_>,
         destination: Destination,
         arguments: &Table<'_>,
+        version: Version,
         topology: &Gauge,
     ) -> Result<(), Refusal> {
         if self.kind == Kind::Headers {
-            routing::check_headers_binding(arguments).map_err(|_| invalid_match(arguments))?;
+            routing::check_headers_binding(arguments)
+                .map_err(|_| invalid_match(arguments, version))?;
         }
         let bytes = 512 + 2 * key.len() + arguments.encoded_len();
         let memory = topology.add_topology(bytes)?;
@@ -253,9 +255,10 @@ fn with_timestamps_as_numbers<'t>(table: &'t Table<'_>, factor: u64) -> Table<'t
 }
 
 /// Refuses the `x-match` of a binding in RabbitMQ's words.
-fn invalid_match(arguments: &Table<'_>) -> Refusal {
+fn invalid_match(arguments: &Table<'_>, version: Version) -> Refusal {
     let value: Value<'_> = arguments.get("x-match").unwrap_or(Value::Void);
-    let (kind, shown) = (type_name(&value), erlang(&value));
+    let kind = type_name(&value);
+    let shown = erlang_cut(&value, version.rules().shown_match_max);
     Refusal::precondition(match value {
         Value::LongStr(_) => format!(
             "Invalid x-match field value {shown}; expected all, any, all-with-x, or any-with-x"

@@ -225,7 +225,7 @@ impl<S: Subscriber> VirtualHost<S> {
             if exchange.kind == Kind::Topic {
                 check_wildcards(key, self.version.rules().hash_wildcards_max)?;
             }
-            exchange.bind(key, destination, arguments, &self.topology)?;
+            exchange.bind(key, destination, arguments, self.version, &self.topology)?;
             self.bound.insert(bound);
         } else if exchange
             .bindings

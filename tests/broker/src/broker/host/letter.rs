@@ -9,8 +9,9 @@ use super::super::refusal::Refusal;
 use super::gauge::Gauge;
 use super::held::QueueId;
 use super::name::Name;
+use super::rules::Rules;
 use super::settings::DeadLetters;
-use super::value::{plain, type_name};
+use super::value::{plain, type_name, without_decimals};
 
 /// How much memory a message takes beside its bytes.
 const MESSAGE: usize = 320;
@@ -118,6 +119,7 @@ impl Posted {
     pub(super) fn new(
         message: Message,
         user: Option<&str>,
+        copies_max: usize,
         gauge: &Gauge,
     ) -> Result<Self, Refusal> {
         let properties = message.properties();
@@ -134,6 +136,7 @@ impl Posted {
         let (mut without_bcc, mut blind_copies) = (None, Vec::new());
         if properties.headers.is_some() {
             let headers = message.headers();
+            check_copies(&headers, copies_max)?;
             for name in ["CC", "BCC"] {
                 copies.extend(keys_in(&headers, name)?);
             }
@@ -186,6 +189,20 @@ fn expiration(text: &ShortStr<'_>) -> Result<Duration, Refusal> {
         Ok(milliseconds @ 0..=315_360_000_000) => Ok(Duration::from_millis(milliseconds)),
         _ => refuse(format!("{{value_too_large,{number}}}")),
     }
+}
+
+/// Checks how many entries of any type the headers `CC` and `BCC` have.
+fn check_copies(headers: &Table<'_>, max: usize) -> Result<(), Refusal> {
+    for name in ["CC", "BCC"] {
+        if let Some(Value::Array(keys)) = headers.get(name)
+            && let count = keys.len()
+            && count > max
+        {
+            let text = format!("header '{name}' has {count} entries, the limit is {max}");
+            return Err(Refusal::precondition(text));
+        }
+    }
+    Ok(())
 }
 
 /// The routing keys in the header `CC` or `BCC`.
@@ -293,8 +310,11 @@ impl Letter {
     }
 
     /// The message as a stream delivers it. RabbitMQ stores it in the format of AMQP 1.0, which has no place for some parts.
-    pub(super) fn in_stream(&self, offset: u64) -> Message {
-        let original = self.message.headers();
+    pub(super) fn in_stream(&self, offset: u64, rules: &Rules) -> Message {
+        let original = match rules.drops_decimals {
+            true => without_decimals(&self.message.headers()),
+            false => self.message.headers(),
+        };
         let kept = original.iter().filter_map(|(name, value)| match value {
             _ if name == "x-stream-offset" => None,
             _ if name == "x-death" && self.deaths.is_empty() => None,

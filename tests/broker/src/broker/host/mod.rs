@@ -166,7 +166,15 @@ impl<S: Subscriber> VirtualHost<S> {
             let text = "use of deprecated queue-master-locator argument is not permitted";
             return Err(Refusal::precondition(text));
         }
-        self.policies.add(policy)
+        let mut unknown = self.policies.add(policy)?;
+        unknown.retain(|key| {
+            !self
+                .version
+                .rules()
+                .idle_policy_keys
+                .contains(&key.as_str())
+        });
+        Ok(unknown)
     }
 
     /// Sets the type of the queues that are declared without one.

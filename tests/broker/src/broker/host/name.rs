@@ -1,4 +1,10 @@
-use amqp_codec::ShortStr;
+use amqp_codec::{ShortStr, Value};
+
+use super::super::refusal::Refusal;
+use super::value::shown;
+
+/// The longest `x-name-prefix`, in bytes.
+const PREFIX_MAX: usize = 64;
 
 /// The name of an exchange or queue, or a routing key.
 pub(super) type Name = ShortStr<'static>;
@@ -19,7 +25,23 @@ pub(crate) fn cleaned(name: &ShortStr<'_>) -> Name {
 }
 
 /// A name that no other has.
-pub(super) fn unique_name(prefix: &str) -> Name {
-    let name = format!("{prefix}{:032x}", fastrand::u128(..));
-    Name::try_from(name).unwrap_or_default()
+pub(super) fn unique_name(prefix: impl AsRef<[u8]>) -> Name {
+    let random = format!("{:032x}", fastrand::u128(..));
+    Name::try_from([prefix.as_ref(), random.as_bytes()].concat()).unwrap_or_default()
+}
+
+/// A name for a server-named queue with this value of `x-name-prefix`.
+pub(super) fn queue_name(prefix: Option<Value<'_>>) -> Result<Name, Refusal> {
+    match &prefix {
+        Some(value @ Value::LongStr(text)) if text.len() > PREFIX_MAX => {
+            let text = shown(value).replace(['\r', '\n'], "");
+            Err(Refusal::precondition(format!(
+                "Queue name prefix '{text}' exceeds the {PREFIX_MAX}-byte limit"
+            )))
+        }
+        Some(Value::LongStr(text)) if !text.is_empty() => {
+            Ok(cleaned(&unique_name([text.as_bytes(), b"-"].concat())))
+        }
+        _ => Ok(unique_name("amq.gen-")),
+    }
 }

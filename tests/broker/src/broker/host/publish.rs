@@ -66,14 +66,16 @@ impl<S: Subscriber> VirtualHost<S> {
             }
             _ => message.clone(),
         };
+        let copies_max = self.version.rules().copies_max;
         let Posted { letter, copies } =
-            Posted::new(message, Some(client.access.user()), &self.gauge)?;
+            Posted::new(message, Some(client.access.user()), copies_max, &self.gauge)?;
         Ok(self.routed(letter, &copies))
     }
 
     /// Makes a message of a test for one queue.
     pub(crate) fn address(&self, id: QueueId, message: Message) -> Result<Route, Refusal> {
-        let Posted { letter, .. } = Posted::new(message, None, &self.gauge)?;
+        let copies_max = self.version.rules().copies_max;
+        let Posted { letter, .. } = Posted::new(message, None, copies_max, &self.gauge)?;
         Ok(Route::new(letter, vec![id]))
     }
 
@@ -92,7 +94,8 @@ impl<S: Subscriber> VirtualHost<S> {
             .filter(|_| exchange.is_empty());
         let keys = keys.filter(|key| replies::is_reply_key(key, self.version.rules().reply_prefix));
         let replies: BTreeSet<Name> = keys.map(|key| key.clone().into_owned()).collect();
-        let replies = replies.into_iter().collect();
+        let replies_max = self.version.rules().reply_addresses_max;
+        let replies = replies.into_iter().take(replies_max).collect();
         if self.version.rules().rewrites_expiration {
             letter.rewrite_expiration();
         }

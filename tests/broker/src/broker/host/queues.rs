@@ -7,7 +7,7 @@ use amqp_codec::{ShortStr, Table, Value, queue as method, short};
 use super::super::access::Right;
 use super::super::refusal::Refusal;
 use super::bindings::Destination;
-use super::name::{cleaned, unique_name};
+use super::name::{cleaned, queue_name};
 use super::queue::{Queue, count};
 use super::rules::Deletion;
 use super::settings::Settings;
@@ -73,6 +73,14 @@ impl<S: Subscriber> VirtualHost<S> {
         mut declare: method::Declare<'static>,
     ) -> Result<method::Declare<'static>, Refusal> {
         declare.durable &= !declare.exclusive;
+        let mut prefix = None;
+        if self.version.rules().takes_name_prefix {
+            prefix = declare
+                .arguments
+                .get("x-name-prefix")
+                .map(Value::into_owned);
+            declare.arguments.remove("x-name-prefix");
+        }
         // Some versions export a missing type like this.
         if declare.arguments.get_str("x-queue-type") == Some("undefined") {
             declare.arguments.remove("x-queue-type");
@@ -99,7 +107,7 @@ impl<S: Subscriber> VirtualHost<S> {
                 );
                 return Err(Refusal::precondition(text));
             }
-            declare.queue = unique_name("amq.gen-");
+            declare.queue = queue_name(prefix)?;
         }
         Ok(declare)
     }

@@ -2,6 +2,7 @@
 
 use std::fmt::{self, Display};
 use std::str::FromStr;
+use std::time::Duration;
 
 use amqp_codec::server::Quirk;
 
@@ -73,6 +74,27 @@ pub(crate) struct NodeRules {
     /// Leaves out the definitions that RabbitMQ's import refuses. Otherwise it loads all that it
     /// can make sense of.
     pub(crate) checks_imports: bool,
+    /// The longest pattern that such an import takes, in bytes.
+    pub(crate) pattern_bytes_max: usize,
+    /// The smallest segment of a stream, in bytes.
+    pub(crate) segment_bytes_min: i64,
+    /// The keys of policies that only some versions know, and that have no effect on one node.
+    pub(super) idle_policy_keys: &'static [&'static str],
+    /// The 406 for a body that is too large names basic.publish.
+    pub(crate) names_large_publish: bool,
+    /// How many entries each of the headers `CC` and `BCC` may have.
+    pub(super) copies_max: usize,
+    /// How many direct reply addresses one message reaches.
+    pub(super) reply_addresses_max: usize,
+    /// The argument `x-name-prefix` begins the name of a server-named queue.
+    pub(super) takes_name_prefix: bool,
+    /// How many characters of a wrong `x-match` its refusal shows.
+    pub(super) shown_match_max: usize,
+    /// After a consumer timeout, the consumer ends when the client has not answered basic.cancel
+    /// for this time. A broker with such a time has the capability `accept_consumer_cancel_ok`.
+    pub(crate) cancel_ok_timeout: Option<Duration>,
+    /// The 406 after a consumer timeout has the value of the timeout.
+    pub(crate) names_timeout: bool,
     /// How many publishes one transaction may have.
     pub(crate) transaction_messages_max: usize,
     /// How many words of a topic binding may be `#`.
@@ -163,6 +185,16 @@ const NODE_4_0: NodeRules = NodeRules {
     channel_max: 2047,
     refuses_deprecated: false,
     checks_imports: false,
+    pattern_bytes_max: usize::MAX,
+    segment_bytes_min: 0,
+    idle_policy_keys: &[],
+    names_large_publish: false,
+    copies_max: usize::MAX,
+    reply_addresses_max: usize::MAX,
+    takes_name_prefix: false,
+    shown_match_max: usize::MAX,
+    cancel_ok_timeout: None,
+    names_timeout: true,
     transaction_messages_max: usize::MAX,
     hash_wildcards_max: usize::MAX,
     guards_passive: false,
@@ -196,6 +228,7 @@ const NODE_4_3: NodeRules = NodeRules {
     frame_min: 8192,
     refuses_deprecated: true,
     checks_imports: true,
+    pattern_bytes_max: 1024,
     transaction_messages_max: 10_000,
     hash_wildcards_max: 2,
     guards_passive: true,
@@ -218,8 +251,19 @@ const NODE_4_4: NodeRules = NodeRules {
         Quirk::QosEndsChannelPrefetch,
         Quirk::ClosesAtRefusedTune,
         Quirk::LimitsPendingReplies,
+        Quirk::RefusesEmptyBodyFrames,
     ],
     channel_max: 256,
+    pattern_bytes_max: 4096,
+    segment_bytes_min: 4096,
+    idle_policy_keys: &["member-placement-tag"],
+    names_large_publish: true,
+    copies_max: 64,
+    reply_addresses_max: 2,
+    takes_name_prefix: true,
+    shown_match_max: 36,
+    cancel_ok_timeout: Some(Duration::from_secs(10)),
+    names_timeout: false,
     ..NODE_4_3
 };
 
@@ -305,6 +349,8 @@ pub(super) struct Rules {
     pub(super) heeds_delivery_time: bool,
     /// If no message is ready, `drop-head` takes the delayed one that is due first.
     pub(super) drops_delayed: bool,
+    /// A stream drops each decimal in the headers.
+    pub(super) drops_decimals: bool,
     pub(super) outage: Outage,
     pub(super) offsets: Offsets,
 }
@@ -436,6 +482,7 @@ const CLASSIC_4_0: Rules = Rules {
     purges_dead_letters: false,
     heeds_delivery_time: false,
     drops_delayed: false,
+    drops_decimals: false,
     outage: Outage::NodeDown,
     offsets: Offsets::FromZero,
 };
@@ -485,6 +532,7 @@ const QUORUM_4_0: Rules = Rules {
     purges_dead_letters: false,
     heeds_delivery_time: false,
     drops_delayed: false,
+    drops_decimals: false,
     outage: Outage::NoMajority,
     offsets: Offsets::FromZero,
 };
@@ -554,6 +602,7 @@ const STREAM_4_0: Rules = Rules {
     purges_dead_letters: false,
     heeds_delivery_time: false,
     drops_delayed: false,
+    drops_decimals: false,
     outage: Outage::NoReplica,
     offsets: Offsets::FromZero,
 };
@@ -575,6 +624,7 @@ const STREAM_4_4: Rules = Rules {
         "x-max-length-bytes", "x-queue-type", "x-max-age", "x-stream-max-segment-size-bytes",
         "x-stream-filter-size-bytes", "x-stream-initial-offset", "x-initial-cluster-size", "x-queue-leader-locator",
     ],
+    drops_decimals: true,
     policy_series: (4, 4),
     ..STREAM_4_3
 };

@@ -1,6 +1,6 @@
 //! Field values as RabbitMQ compares them and shows them in its error texts.
 
-use amqp_codec::Value;
+use amqp_codec::{Table, Value};
 
 /// Whether RabbitMQ treats two values as equal: integers by number, strings by their bytes.
 pub(super) fn same_value(one: &Value<'_>, other: &Value<'_>) -> bool {
@@ -13,6 +13,25 @@ pub(super) fn same_value(one: &Value<'_>, other: &Value<'_>) -> bool {
         (Some(one), Some(other), _, _) => one == other,
         (_, _, Some(one), Some(other)) => one == other,
         _ => one == other,
+    }
+}
+
+/// The table without decimals at any depth. The depth is limited when a table is received.
+pub(super) fn without_decimals(table: &Table<'_>) -> Table<'static> {
+    let entries = table.iter();
+    entries
+        .filter_map(|(key, value)| Some((key, unless_decimal(value)?)))
+        .collect()
+}
+
+fn unless_decimal(value: Value<'_>) -> Option<Value<'_>> {
+    match value {
+        Value::Decimal(_) => None,
+        Value::Array(items) => Some(Value::Array(
+            items.iter().filter_map(unless_decimal).collect(),
+        )),
+        Value::Table(entries) => Some(Value::Table(without_decimals(&entries))),
+        value => Some(value),
     }
 }
 
@@ -79,7 +98,19 @@ pub(super) fn erlang(value: &Value<'_>) -> String {
     }
 }
 
-/// The same where RabbitMQ takes each byte of a text for a character.
+/// Like [`erlang`], but cuts a text after so many characters.
+pub(super) fn erlang_cut(value: &Value<'_>, characters: usize) -> String {
+    let text = value
+        .as_bytes()
+        .and_then(|bytes| str::from_utf8(bytes).ok());
+    let start = text.and_then(|text| text.get(..text.char_indices().nth(characters)?.0));
+    match start.map(|start| binary(start.as_bytes())) {
+        Some(shown) => format!("{}...>>", shown.strip_suffix(">>").unwrap_or(&shown)),
+        None => erlang(value),
+    }
+}
+
+/// Like [`erlang`], where RabbitMQ takes each byte of a text for a character.
 pub(super) fn erlang_latin1(value: &Value<'_>) -> String {
     let text = erlang(value).replace("\"/utf8>>", "\">>");
     text.bytes().map(char::from).collect()

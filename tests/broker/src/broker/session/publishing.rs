@@ -33,8 +33,14 @@ impl Session {
             message,
             mandatory,
             in_transaction,
+            too_large,
             ..
         } = publish;
+        if let Some(size) = too_large {
+            let max = self.broker.config.message_max;
+            let text = format!("message size {size} is larger than configured max size {max}");
+            return Err(Refusal::precondition(text));
+        }
         // RabbitMQ checks this limit before it looks at the exchange or the properties.
         if in_transaction {
             self.check_transaction_length(id.channel())?;

@@ -18,6 +18,7 @@ use super::super::host::Version;
 use super::super::queue::Queue;
 use super::*;
 
+mod consumer_timeouts;
 mod limits;
 
 const PIPE: usize = 64;
@@ -74,6 +75,9 @@ impl Client {
         let start_ok = connection::StartOk {
             mechanism: short!("PLAIN"),
             response: "\0guest\0guest".into(),
+            client_properties: amqp_codec::table! {
+                "capabilities" => amqp_codec::table! { "consumer_cancel_notify" => true },
+            },
             ..Default::default()
         };
         client.send(0, start_ok).await;

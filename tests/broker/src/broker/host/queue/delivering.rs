@@ -194,7 +194,7 @@ impl<S: Subscriber> Queue<S> {
                 return (letter.message.clone(), entry.returns > 0);
             }
             Returns::ToPlace => &[],
-            Returns::Ignored => return (letter.in_stream(entry.place), false),
+            Returns::Ignored => return (letter.in_stream(entry.place, rules), false),
             Returns::AllCount => &[("x-delivery-count", returns)],
             Returns::FailuresCount => &[
                 ("x-acquired-count", returns),

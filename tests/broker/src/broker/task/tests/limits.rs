@@ -1,24 +1,35 @@
-//! The limits at which RabbitMQ 4.4 closes a connection. The texts are those of 4.4.2.
+//! The limits at which RabbitMQ 4.4 closes a connection or a channel. The texts are those of 4.4.2.
 
-use amqp_codec::basic::{Get, Qos};
+use amqp_codec::ContentHeader;
+use amqp_codec::basic::{Get, Properties, Publish, Qos};
 
 use super::*;
 
 const MIB: usize = 1 << 20;
 
 impl Client {
-    /// Reads until the broker is silent. Returns its connection.close, if it has sent one.
-    async fn close(&mut self) -> Option<String> {
+    /// Reads until the broker is silent. Returns the close of the connection or of a channel, if any.
+    pub(super) async fn close(&mut self) -> Option<String> {
         let limits = Limits::server(131_072);
         loop {
             while let Some((raw, len)) = RawFrame::parse(&self.received, &limits).unwrap() {
-                if raw.channel == 0
-                    && let Ok(Method::ConnectionClose(close)) = Method::decode(raw.payload, &limits)
-                {
-                    let method = format!("{}.{}", close.class_id, close.method_id);
-                    return Some(format!("{method} {}", close.reply_text));
-                }
-                self.received.drain(..len);
+                match Method::decode(raw.payload, &limits) {
+                    Ok(
+                        Method::ConnectionClose(connection::Close {
+                            class_id,
+                            method_id,
+                            reply_text,
+                            ..
+                        })
+                        | Method::ChannelClose(channel::Close {
+                            class_id,
+                            method_id,
+                            reply_text,
+                            ..
+                        }),
+                    ) => return Some(format!("{class_id}.{method_id} {reply_text}")),
+                    _ => self.received.drain(..len),
+                };
             }
             let read = timeout(SECOND, self.stream.read_buf(&mut self.received)).await;
             read.ok()?.ok().filter(|len| *len > 0)?;
@@ -141,5 +152,36 @@ async fn small_replies_close_a_connection_of_4_4_only_if_they_cannot_be_written(
         let requests = encoded(1, Qos::default()).repeat(20_000);
         client.stream.write_all(&requests).await.unwrap();
         assert_eq!(client.close().await.as_deref(), expected, "{pipe}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_body_is_refused_at_its_header_or_at_an_empty_frame() {
+    let empty = "60.40 FRAME_ERROR - empty content body frame while content body is incomplete";
+    let large =
+        "60.40 PRECONDITION_FAILED - message size 101 is larger than configured max size 100";
+    for (version, body_size, empty_frames, expected) in [
+        (Version::V4_3, 100, 1, None),
+        (Version::V4_4, 100, 0, None),
+        (Version::V4_4, 100, 1, Some(empty)),
+        (Version::V4_4, 101, 0, Some(large)),
+    ] {
+        let broker = broker_like(version, Config::default().message_max(100));
+        let mut client = Client::open(&broker).await;
+        let header = ContentHeader {
+            class_id: 60,
+            body_size,
+            properties: Properties::EMPTY,
+        };
+        let mut bytes = encoded(1, Publish::default());
+        frame::encode_header(1, &header, &mut bytes).unwrap();
+        (0..empty_frames).for_each(|_| frame::encode_body(1, &[], &mut bytes).unwrap());
+        client.stream.write_all(&bytes).await.unwrap();
+
+        assert_eq!(
+            client.close().await.as_deref(),
+            expected,
+            "{version} {body_size}"
+        );
     }
 }
