@@ -28,8 +28,7 @@ use report::Report;
 const SECONDS: u64 = 20;
 /// By default a slow machine plays so many all the same. Fewer would miss too much.
 const SEQUENCES_MIN: u64 = 72;
-const NONE_KNOWN: &str =
-    "--accept-known accepts nothing here: it needs RabbitMQ 4.3, and the broker in memory as 4.3\n";
+const NONE_KNOWN: &str = "--accept-known accepts nothing here: it needs RabbitMQ 4.3 with --like 4.3, or 4.4 with --like 4.4\n";
 
 #[derive(Debug, Args)]
 pub(crate) struct CompareArguments {
@@ -60,7 +59,8 @@ pub(crate) struct CompareArguments {
     /// Lets no accept file excuse a feature that only one of the brokers refuses. --without still does.
     #[arg(long)]
     require_same_features: bool,
-    /// Accepts the known bugs of RabbitMQ 4.3, if that is compared with its imitation in memory.
+    /// Accepts the known bugs of RabbitMQ 4.3, or of 4.4 with --like 4.4, if that is compared with
+    /// its imitation in memory.
     #[arg(long)]
     accept_known: bool,
     /// How many sequences run side by side. Each has up to five connections to each broker.
@@ -138,17 +138,17 @@ pub(crate) async fn run(
     let mut brokers = Brokers {
         live: Vec::new(),
         memory: Endpoint::new(pair.broker(&in_memory, "compare").await).await,
-        have_known_bugs: have_known_bugs(pair, &compared),
+        known_series: known_series(pair, &compared),
     };
     for target in &targets {
         let broker = pair.broker(target, "compare").await;
         brokers.live.push(Endpoint::new(broker).await);
     }
     let seed = arguments.seed.unwrap_or(rand::random::<u32>().into());
-    let mut report = Report::new(compared, seed);
+    let mut report = Report::new(compared, pair.like(), seed);
     say(out, &report.heading())?;
     let search = Search::new(&brokers, accepted, arguments.jobs, pair.timeout_factor);
-    match (arguments.accept_known, brokers.have_known_bugs) {
+    match (arguments.accept_known, brokers.known_series.is_some()) {
         (true, true) => search.accept_known_bugs(),
         (true, false) => say(out, NONE_KNOWN)?,
         (false, _) => {}
@@ -171,9 +171,9 @@ pub(crate) async fn run(
 }
 
 /// On any other pair of brokers, the same difference is news.
-fn have_known_bugs(pair: &Pair, compared: &[Compared]) -> bool {
-    let series = format!("{}.", known::SERIES);
-    pair.with.is_none() && pair.like() == Version::V4_3 && compared[0].name.starts_with(&series)
+fn known_series(pair: &Pair, compared: &[Compared]) -> Option<Version> {
+    let like = pair.like();
+    (pair.with.is_none() && known::has_bugs(&compared[0].name, like)).then_some(like)
 }
 
 /// Beside two live brokers, the one in memory only shows what to wait for, so it is made as like
@@ -181,10 +181,14 @@ fn have_known_bugs(pair: &Pair, compared: &[Compared]) -> bool {
 fn memory_settings(pair: &Pair, live: &[Compared]) -> amqp_broker::Builder {
     let older = ["3.", "4.0", "4.1", "4.2"].map(|series| format!("RabbitMQ {series}"));
     let is_older = |broker: &Compared| older.iter().any(|old| broker.name.starts_with(old));
+    let is_4_4 = |broker: &Compared| broker.name.starts_with("RabbitMQ 4.4.");
     let builder = amqp_broker::Broker::builder();
     match pair.with {
         None => pair.imitation(),
         Some(_) if live.iter().all(is_older) => builder.version(Version::V4_0),
+        Some(_) if live.iter().all(is_4_4) => builder
+            .version(Version::V4_4)
+            .permit_deprecated(DeprecatedFeature::TransientQueues),
         Some(_) => builder
             .version(Version::V4_3)
             .permit_deprecated(DeprecatedFeature::TransientQueues),

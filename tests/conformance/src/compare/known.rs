@@ -1,22 +1,24 @@
-//! The bugs of RabbitMQ 4.3 that the broker in memory does not copy.
+//! The bugs of RabbitMQ 4.3 and 4.4 that the broker in memory does not copy.
 //!
 //! A kind alone would also cover other faults: `messages:prefetch+same-tag` covers each loss in a
 //! sequence with those features. So each bug also has a test of what the brokers have answered.
 
 use std::collections::BTreeSet;
 
+use amqp_broker::Version::{self, V4_3, V4_4};
+
 use super::difference::Difference;
 use super::seen::{Role, Seen};
 use super::sequence::QueueType;
 use crate::difference::kind::Kind;
 
-/// The brokers that have these bugs. Their names go on with a dot and a patch number.
-pub(crate) const SERIES: &str = "RabbitMQ 4.3";
 /// A stream drops a `reply-to` of this many bytes.
 const LONG_REPLY_TO: u64 = 248;
 
 struct Bug {
     text: &'static str,
+    /// The series of RabbitMQ on which it has been seen.
+    series: &'static [Version],
     /// It shows as one of these kinds, or as a narrower one.
     kinds: &'static [&'static str],
     fits: fn(&Evidence<'_>) -> bool,
@@ -26,6 +28,7 @@ struct Bug {
 const BUGS: [Bug; 11] = [
     Bug {
         text: "a consumer is served with the priority of a cancelled one with its tag",
+        series: &[V4_3, V4_4],
         kinds: &["order:quorum+same-tag+x-priority"],
         fits: |evidence| {
             evidence.difference.place == Some(QueueType::Quorum) && evidence.swaps_with_reused_tag()
@@ -33,21 +36,25 @@ const BUGS: [Bug; 11] = [
     },
     Bug {
         text: "a consumer with the tag of a cancelled one gets more than its prefetch",
+        series: &[V4_3, V4_4],
         kinds: &["messages:prefetch+same-tag", "order:prefetch+same-tag"],
         fits: |evidence| evidence.favours_reused_tag() || evidence.swaps_with_reused_tag(),
     },
     Bug {
         text: "541 if a channel has used a queue whose name a queue of another type has now",
+        series: &[V4_3, V4_4],
         kinds: &["internal-error:new-type"],
         fits: |evidence| evidence.is_541(),
     },
     Bug {
         text: "541 if a message with a decimal in a header reaches a stream",
+        series: &[V4_3],
         kinds: &["internal-error:decimals+stream"],
         fits: |evidence| evidence.is_541() && evidence.model_streams_a_decimal(),
     },
     Bug {
         text: "541 if the text of a refusal has more than 255 bytes after it is cut",
+        series: &[V4_3, V4_4],
         kinds: &["internal-error:long-name"],
         fits: |evidence| {
             let is_cut = evidence.expected().contains("ο...");
@@ -56,6 +63,7 @@ const BUGS: [Bug; 11] = [
     },
     Bug {
         text: "541 if a queue is declared again with a decimal as its type",
+        series: &[V4_3, V4_4],
         kinds: &["internal-error:queue.declare"],
         fits: |evidence| {
             evidence.is_541() && evidence.last_move().contains(r#""x-queue-type"=Decimal"#)
@@ -63,6 +71,7 @@ const BUGS: [Bug; 11] = [
     },
     Bug {
         text: "a channel cannot find its own reply address",
+        series: &[V4_3, V4_4],
         kinds: &["answer:queue.declare+reply-address"],
         fits: |evidence| {
             evidence.found().contains("no queue 'REPLY-ADDRESS'")
@@ -71,6 +80,7 @@ const BUGS: [Bug; 11] = [
     },
     Bug {
         text: "a commit succeeds if a full quorum queue refuses a message that a classic one refuses too",
+        series: &[V4_3, V4_4],
         kinds: &["answer:quorum+transactions+tx.commit+x-overflow"],
         fits: |evidence| {
             evidence.found().ends_with(" gets tx.commit-ok")
@@ -80,6 +90,7 @@ const BUGS: [Bug; 11] = [
     },
     Bug {
         text: "a stream drops a long reply-to",
+        series: &[V4_3, V4_4],
         kinds: &["property:reply-to+stream"],
         fits: |evidence| {
             evidence.is_read_from_stream()
@@ -89,6 +100,7 @@ const BUGS: [Bug; 11] = [
     },
     Bug {
         text: "a stream changes a timestamp that overflows in milliseconds",
+        series: &[V4_3, V4_4],
         kinds: &["property:stream+timestamp"],
         fits: |evidence| {
             evidence.is_read_from_stream()
@@ -98,6 +110,7 @@ const BUGS: [Bug; 11] = [
     },
     Bug {
         text: "the refusal of a queue type that is not UTF-8 shows its reason as numbers",
+        series: &[V4_3, V4_4],
         kinds: &["reply-text:queue.declare"],
         fits: |evidence| {
             evidence.last_move().contains(r#""x-queue-type"="\xff"#)
@@ -107,9 +120,19 @@ const BUGS: [Bug; 11] = [
     },
 ];
 
-/// The bug that explains a difference between RabbitMQ and the broker in memory. The views are
-/// theirs of the last move, in that order.
-pub(super) fn bug(difference: &Difference, [rabbitmq, model]: [&Seen; 2]) -> Option<&'static str> {
+/// Whether the broker with this name is the RabbitMQ that `like` imitates, and has known bugs.
+pub(crate) fn has_bugs(name: &str, like: Version) -> bool {
+    name.starts_with(&format!("RabbitMQ {like}."))
+        && BUGS.iter().any(|bug| bug.series.contains(&like))
+}
+
+/// The bug that explains a difference between this series of RabbitMQ and the broker in memory. The
+/// views are theirs of the last move, in that order.
+pub(super) fn bug(
+    series: Version,
+    difference: &Difference,
+    [rabbitmq, model]: [&Seen; 2],
+) -> Option<&'static str> {
     let evidence = Evidence {
         difference,
         rabbitmq,
@@ -117,7 +140,9 @@ pub(super) fn bug(difference: &Difference, [rabbitmq, model]: [&Seen; 2]) -> Opt
     };
     let narrowest = difference.narrowest_kind();
     let covers = |kind: &&str| kind.parse().is_ok_and(|kind: Kind| kind.covers(&narrowest));
-    let explains = |bug: &&Bug| bug.kinds.iter().any(covers) && (bug.fits)(&evidence);
+    let explains = |bug: &&Bug| {
+        bug.series.contains(&series) && bug.kinds.iter().any(covers) && (bug.fits)(&evidence)
+    };
     BUGS.iter().find(explains).map(|bug| bug.text)
 }
 

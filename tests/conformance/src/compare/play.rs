@@ -8,6 +8,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use amqp_broker::Version;
 use amqp_codec::Method;
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
@@ -76,8 +77,8 @@ pub(crate) struct Brokers<'a> {
     /// One or two. A single one is compared with `memory`.
     pub(crate) live: Vec<Endpoint<'a>>,
     pub(crate) memory: Endpoint<'a>,
-    /// Whether these are the [`known::SERIES`] of RabbitMQ and its imitation in memory.
-    pub(crate) have_known_bugs: bool,
+    /// The series, if these are a RabbitMQ with [`known`] bugs and its imitation in memory.
+    pub(crate) known_series: Option<Version>,
 }
 
 impl Brokers<'_> {
@@ -97,7 +98,7 @@ struct Game<'a> {
     memory: Player<'a>,
     /// Whether the broker in memory is still in the state of the others.
     is_guided: bool,
-    has_known_bugs: bool,
+    known_series: Option<Version>,
     /// The numbers of the steps that were played, and their moves. Each trial begins them anew.
     numbers: Vec<usize>,
     moves: Vec<String>,
@@ -137,7 +138,7 @@ pub(super) async fn play(
         live: brokers.live.iter().map(player).collect(),
         memory: player(&brokers.memory),
         is_guided: true,
-        has_known_bugs: brokers.have_known_bugs,
+        known_series: brokers.known_series,
         numbers: Vec::new(),
         moves: Vec::new(),
         unfinished: Vec::new(),
@@ -364,8 +365,8 @@ impl<'a> Game<'a> {
             answers: symptom.answers,
             known: None,
         };
-        if self.has_known_bugs {
-            difference.known = known::bug(&difference, self.views());
+        if let Some(series) = self.known_series {
+            difference.known = known::bug(series, &difference, self.views());
         }
         self.outcome.differences.push(difference);
     }

@@ -29,8 +29,8 @@ pub(crate) struct Pair {
     /// it is that in the variable AMQP_CONFORMANCE_WITH_PASSWORD, or guest.
     #[arg(long, value_name = "URL", conflicts_with = "like")]
     pub(crate) with: Option<String>,
-    /// What the broker in memory behaves like: RabbitMQ 4.0 or 4.3, lavinmq or robustmq. The default
-    /// is 4.3.
+    /// What the broker in memory behaves like: RabbitMQ 4.0, 4.3 or 4.4, lavinmq or robustmq. The
+    /// default is 4.3.
     #[arg(long, value_name = "VERSION")]
     like: Option<Version>,
     /// A file with kinds of differences that do not fail the run, one on a line. # begins a remark.

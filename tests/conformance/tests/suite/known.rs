@@ -1,4 +1,4 @@
-//! `compare` marks and accepts the known bugs of RabbitMQ 4.3, and nothing that is merely like them.
+//! `compare` marks and accepts the known bugs of RabbitMQ, and nothing that is merely like them.
 
 use amqp_broker::{Broker, Version};
 use amqp_codec::{Method, MethodId, ReplyCode, basic, connection, short, table};
@@ -14,12 +14,17 @@ use crate::setting::calls_itself;
 /// These show the bugs on RabbitMQ 4.3.6.
 const REPLY_TO: &str = "--seed=4243488353 --steps=10 --only=other-properties,stream";
 const LONG_NAME: &str = "--seed=4215470556 --steps=344,345,346 --only=";
+const DECIMAL: &str = "--seed=57 --steps=3,5,7,32 --only=decimals,stream";
 const SAME_TAG: &str =
     "--seed=4243488388 --steps=1,2,3,8,10,15,17,18,19,20,22,23 --only=prefetch,reject,same-tag";
 
 /// Compares with the broker in memory, behind these faults. The first is nearest to the broker.
 async fn run(faults: Vec<Fault>, options: &str) -> (i32, String) {
-    let broker = Broker::builder().version(Version::V4_3).start().await;
+    run_as(Version::V4_3, faults, options).await
+}
+
+async fn run_as(version: Version, faults: Vec<Fault>, options: &str) -> (i32, String) {
+    let broker = Broker::builder().version(version).start().await;
     let broker = broker.expect("a port");
     let mut address = broker.address();
     for fault in faults {
@@ -64,8 +69,8 @@ fn sends_fifth_delivery(times: usize) -> Fault {
     })
 }
 
-fn crashes_at_refusal() -> Fault {
-    server(MethodId::CHANNEL_CLOSE, |_, out| {
+fn crashes_at(method: MethodId) -> Fault {
+    server(method, |_, out| {
         let close = connection::Close::new(ReplyCode::INTERNAL_ERROR, "INTERNAL_ERROR");
         out.tell_client(&Unit::method(0, &close));
     })
@@ -75,7 +80,16 @@ fn crashes_at_refusal() -> Fault {
 async fn a_known_bug_can_be_accepted() {
     let bugs = [
         (REPLY_TO, drops_long_reply_to(), "a stream drops a long"),
-        (LONG_NAME, crashes_at_refusal(), "541 if the text"),
+        (
+            LONG_NAME,
+            crashes_at(MethodId::CHANNEL_CLOSE),
+            "541 if the text",
+        ),
+        (
+            DECIMAL,
+            crashes_at(MethodId::BASIC_DELIVER),
+            "541 if a message with a decimal",
+        ),
         (SAME_TAG, credits_new_consumer(), "a consumer with the"),
     ];
     let runs = bugs.map(async |(case, fault, words)| {
@@ -120,6 +134,8 @@ async fn the_same_fault_of_another_broker_is_not_known() {
         ("Other", "4.3.6", "4.3"),
         ("RabbitMQ", "4.30.1", "4.3"),
         ("RabbitMQ", "4.3.6", "4.0"),
+        ("RabbitMQ", "4.3.6", "4.4"),
+        ("RabbitMQ", "4.4.2", "4.3"),
     ];
     let runs = brokers.map(async |(product, version, like)| {
         let faults = vec![drops_long_reply_to(), calls_itself(product, version)];
@@ -130,6 +146,33 @@ async fn the_same_fault_of_another_broker_is_not_known() {
         );
     });
     join_all(runs).await;
+}
+
+#[tokio::test]
+async fn each_series_has_its_own_list() {
+    let run = async |fault: Fault, options: String| {
+        let faults = vec![fault, calls_itself("RabbitMQ", "4.4.2")];
+        run_as(Version::V4_4, faults, &format!("{options} --like=4.4")).await
+    };
+    let (accepted, marked, unknown) = tokio::join!(
+        run(drops_long_reply_to(), format!("{REPLY_TO} --accept-known")),
+        run(drops_long_reply_to(), REPLY_TO.to_owned()),
+        run(
+            crashes_at(MethodId::BASIC_DELIVER),
+            format!("{DECIMAL} --accept-known")
+        ),
+    );
+    for ((status, text), expected, words) in [
+        (
+            accepted,
+            0,
+            "\naccepted as known, in 1 of 1: a stream drops",
+        ),
+        (marked, 1, ", only from known bugs of RabbitMQ 4.4\n"),
+        (unknown, 1, ": 1 kind of difference\n"),
+    ] {
+        assert!(status == expected && text.contains(words), "{text}");
+    }
 }
 
 /// A property would come before a header, if it were not known.

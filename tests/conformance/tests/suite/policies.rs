@@ -158,7 +158,11 @@ async fn assert_nothing_is_forwarded(definition: &str, commands: &[&str]) -> Str
 
     let mut all = String::new();
     for command in commands {
-        let line = format!("{command} --timeout-factor=4 --url={}", vhost.uri);
+        let like = match command.starts_with("compare") {
+            true => format!("--like={}", broker.series()),
+            false => String::new(),
+        };
+        let line = format!("{command} {like} --timeout-factor=4 --url={}", vhost.uri);
         let (status, said) = program(&Vec::from_iter(line.split_whitespace())).await;
         assert_eq!(broker.eval(&count).await.trim(), "{ok,0,0}", "{command}");
         assert_eq!(status, 0, "{said}");

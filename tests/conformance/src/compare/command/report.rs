@@ -1,5 +1,6 @@
 //! The results of a comparison, as text, JSON and JUnit's XML.
 
+use amqp_broker::Version;
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
 use serde::Serialize;
@@ -7,7 +8,6 @@ use serde::Serialize;
 use super::left_out::LeftOut;
 use crate::broker::arguments::PASSWORD;
 use crate::compare::features::{QUEUE_TYPE, QueueTypes};
-use crate::compare::known::SERIES;
 use crate::compare::{Case, Findings};
 use crate::difference::kind::Kind;
 use crate::difference::pair::{Compared, Pair, WITH_PASSWORD};
@@ -45,6 +45,9 @@ pub(super) struct Report {
     /// The user has asked for particular steps, and gets to see them whatever their section.
     #[serde(skip)]
     pub(super) is_repetition: bool,
+    /// The series of RabbitMQ that the known bugs belong to, if there are any.
+    #[serde(skip)]
+    series: Version,
     /// What each `repeat` begins with.
     #[serde(skip)]
     command: String,
@@ -96,9 +99,10 @@ struct AcceptedBug {
 }
 
 impl Report {
-    pub(super) fn new(brokers: Vec<Compared>, seed: u64) -> Self {
+    pub(super) fn new(brokers: Vec<Compared>, series: Version, seed: u64) -> Self {
         Self {
             brokers,
+            series,
             seed,
             ..Self::default()
         }
@@ -209,7 +213,10 @@ impl Report {
             lines.push(format!("      {label}: {answer}"));
         }
         if let Some(bug) = difference.known {
-            lines.push(format!("  This is a known bug of {SERIES}: {bug}."));
+            lines.push(format!(
+                "  This is a known bug of RabbitMQ {}: {bug}.",
+                self.series
+            ));
         }
         if !difference.is_reduced {
             lines.push("  Not fully reduced. This command reduces it further:".to_owned());
@@ -276,7 +283,10 @@ impl Report {
         let mut text = String::from_iter(features.map(|kind| format!("  {kind}\n")));
         text.extend(others.iter().map(|difference| self.name(difference)));
         if !known.is_empty() {
-            text += &format!("  # Known bugs of {SERIES}, which --accept-known accepts:\n");
+            text += &format!(
+                "  # Known bugs of RabbitMQ {}, which --accept-known accepts:\n",
+                self.series
+            );
             text.extend(known.iter().map(|difference| self.name(difference)));
         }
         text
@@ -363,8 +373,11 @@ impl Report {
         let (others, known) = self.others_and_known();
         let share = match (others.len(), known.len()) {
             (_, 0) => String::new(),
-            (0, _) => format!(", only from known bugs of {SERIES}"),
-            (_, count) => format!(", {count} of them from known bugs of {SERIES}"),
+            (0, _) => format!(", only from known bugs of RabbitMQ {}", self.series),
+            (_, count) => format!(
+                ", {count} of them from known bugs of RabbitMQ {}",
+                self.series
+            ),
         };
 
         let plural = if self.sequences == 1 { "" } else { "s" };
