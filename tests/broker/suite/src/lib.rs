@@ -40,7 +40,7 @@ const DIFFERS: Differences = &[(
     "connection.close 502",
 )];
 
-/// The profile of 4.3 is that of a node which permits transient queues. The in-memory broker refuses them, as a node
+/// The profiles of 4.3 and 4.4 are those of a node which permits transient queues. The in-memory broker refuses them, as a node
 /// with the default settings does.
 const NO_TRANSIENT_QUEUES: Differences =
     &[("queue.declare/transient-answered", "connection.close 541")];
@@ -49,6 +49,7 @@ const NO_TRANSIENT_QUEUES: Differences =
 pub fn profile(version: Version) -> Profile {
     let (name, differences) = match version {
         Version::V4_0 => ("rabbitmq-4.0", DIFFERS.to_vec()),
+        Version::V4_4 => ("rabbitmq-4.4", [DIFFERS, NO_TRANSIENT_QUEUES].concat()),
         _ => ("rabbitmq-4.3", [DIFFERS, NO_TRANSIENT_QUEUES].concat()),
     };
     let theirs = Profile::load(name, &checks::all()).expect("a built-in profile");

@@ -23,6 +23,11 @@ async fn behaves_like_4_3() {
     keeps_to_its_profile(Version::V4_3, &[]).await;
 }
 
+#[tokio::test]
+async fn behaves_like_4_4() {
+    keeps_to_its_profile(Version::V4_4, &[]).await;
+}
+
 /// A check of a consumer timeout is informational if no timeout comes. That may happen only to the `untimed`.
 async fn keeps_to_its_profile(version: Version, untimed: &[&str]) {
     let broker = Arc::new(Broker::builder().version(version).start().await.unwrap());

@@ -4,6 +4,7 @@
 //!
 //! | variable | meaning |
 //! |---|---|
+//! | `AMQP_RABBITMQ=4.4` | the test of 4.3 compares an installed 4.4 with the imitation of 4.4 |
 //! | `AMQP_DIFFERENTIAL_SEEDS=0..2000` | the seeds; `17` is one seed |
 //! | `AMQP_DIFFERENTIAL_KEEP_SECONDS=3600` | afterwards, prints the address of the node and keeps it running |
 //! | `AMQP_DIFFERENTIAL_NODE=127.0.0.1:5672` | uses this running node; run only the test of its version |
@@ -17,6 +18,8 @@ use std::process::ExitCode;
 use std::str::FromStr;
 use std::time::Duration;
 
+use amqp_broker::Version as Like;
+use amqp_client::Connection;
 use amqp_conformance::cli::{self, Arguments};
 use amqp_tests::{Broker, Version};
 use clap::Parser as _;
@@ -43,11 +46,9 @@ fn seeds() -> Range<u64> {
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/differential");
 
-async fn run(command: &str, address: SocketAddr, version: Version, options: &[String]) -> ExitCode {
-    let (url, like) = (
-        format!("amqp://guest:guest@{address}"),
-        format!("--like={version}"),
-    );
+async fn run(command: &str, address: SocketAddr, like: Like, options: &[String]) -> ExitCode {
+    let url = format!("amqp://guest:guest@{address}");
+    let like = format!("--like={like}");
     let words = [
         "amqp-conformance",
         command,
@@ -64,15 +65,34 @@ async fn run(command: &str, address: SocketAddr, version: Version, options: &[St
     status
 }
 
-async fn compare(address: SocketAddr, version: Version) -> ExitCode {
+async fn compare(address: SocketAddr, like: Like) -> ExitCode {
     let seeds = seeds();
     assert!(!seeds.is_empty(), "AMQP_DIFFERENTIAL_SEEDS has no seed");
     let options = [
         format!("--seed={}", seeds.start),
         format!("--sequences={}", seeds.end - seeds.start),
-        format!("--accept={FOLDER}/rabbitmq-{version}.txt"),
+        format!("--accept={FOLDER}/rabbitmq-{like}.txt"),
     ];
-    run("compare", address, version, &options).await
+    run("compare", address, like, &options).await
+}
+
+/// The imitation of the node's own series if there is one, and else that of the version which the
+/// node stands in for.
+async fn imitation_of(node: SocketAddr, version: Version) -> Like {
+    let connection = Connection::open(format!("amqp://{node}")).await.unwrap();
+    let release = connection
+        .server()
+        .properties
+        .get_str("version")
+        .unwrap()
+        .to_owned();
+    connection.close().await.unwrap();
+
+    let series = Vec::from_iter(release.split('.').take(2)).join(".");
+    series
+        .parse()
+        .or_else(|_| version.to_string().parse())
+        .unwrap()
 }
 
 async fn agrees_with(version: Version) {
@@ -84,23 +104,23 @@ async fn agrees_with(version: Version) {
             (node.address(), Some(node))
         }
     };
-    let status = compare(other, version).await;
+    let like = imitation_of(other, version).await;
+    let status = compare(other, like).await;
     if let Some(seconds) = variable("KEEP_SECONDS") {
         eprintln!("AMQP_DIFFERENTIAL_NODE={other}");
         tokio::time::sleep(Duration::from_secs(seconds)).await;
     }
     assert!(
         status == ExitCode::SUCCESS,
-        "the broker in memory differs from RabbitMQ {version}"
+        "the broker in memory differs from RabbitMQ {like}"
     );
     let queues = [
         format!("--definitions={FOLDER}/queues.json"),
         format!("--accept={FOLDER}/upgrade.txt"),
     ];
-    assert!(run("upgrade-check", other, version, &queues).await == ExitCode::SUCCESS);
+    assert!(run("upgrade-check", other, like, &queues).await == ExitCode::SUCCESS);
 
     if let Some(node) = node {
-        let like = version.to_string().parse().unwrap();
         let memory = amqp_broker::Broker::builder().version(like);
         let memory = memory.start().await.unwrap();
         let both = async {
