@@ -38,7 +38,7 @@ async fn main() -> ExitCode {
         line.extend([
             "--hurt".to_owned(),
             "--profile".to_owned(),
-            format!("rabbitmq-{version}"),
+            format!("rabbitmq-{}", broker.series()),
         ]);
         line.extend(options.iter().skip(1).cloned());
         let operator = Control::new(move |what, vhost| broker.clone().operate(what, vhost));

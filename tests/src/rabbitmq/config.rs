@@ -45,8 +45,9 @@ impl Builder {
         }
     }
 
-    /// The settings of a node of any series that `scripts/setup` knows, such as `4.1`. A node of a
-    /// series that is no [`Version`] counts as [`Version::V4_0`].
+    /// The settings of a node of any series that `scripts/setup` knows, such as `4.1`. A node of 4.4
+    /// counts as [`Version::V4_3`], and one of 3.13, 4.1 or 4.2 as [`Version::V4_0`]. Like
+    /// [`Version::V4_3`], the name `4.3` stands for 4.4 if only that is installed.
     ///
     /// # Errors
     /// The series is unknown. The text lists the known ones.
@@ -61,6 +62,10 @@ impl Builder {
                 "RabbitMQ {name} is not known here: {}",
                 names.join(", ")
             ));
+        };
+        let series = match series == version.name() {
+            true => version.default_series(),
+            false => series,
         };
         Ok(Self {
             series,

@@ -8,7 +8,7 @@ pub enum Version {
     V3_10,
     /// 4.0, from Debian 13.
     V4_0,
-    /// 4.3, from Debian's next release.
+    /// 4.3, from Debian's testing. If only 4.4 is installed, it takes the place of 4.3.
     V4_3,
 }
 
@@ -26,19 +26,28 @@ impl Version {
         }
     }
 
-    /// The series that a node of this version runs: its own, unless `AMQP_RABBITMQ` names an
+    /// The series that a node of this version runs by default. Debian's testing has only one
+    /// series at a time, so `scripts/setup testing` installs either 4.3 or 4.4.
+    pub(super) fn default_series(self) -> &'static str {
+        let is_installed = |series| Install::find(series).is_ok();
+        match self {
+            Self::V4_3 if !is_installed("4.3") && is_installed("4.4") => "4.4",
+            Self::V3_10 | Self::V4_0 | Self::V4_3 => self.name(),
+        }
+    }
+
+    /// The series that a node of this version runs: its default, unless `AMQP_RABBITMQ` names an
     /// optional series that counts as this version.
     pub(super) fn series(self) -> &'static str {
         let chosen = std::env::var("AMQP_RABBITMQ").unwrap_or_default();
         OPTIONAL
             .into_iter()
             .find(|&(series, version)| series == chosen && version == self)
-            .map_or(self.name(), |(series, _)| series)
+            .map_or_else(|| self.default_series(), |(series, _)| series)
     }
 }
 
-/// The series that `scripts/setup` installs only when they are named, each with the version whose
-/// settings and commands it takes.
+/// The series that are no [`Version`], each with the version whose settings and commands it takes.
 pub(super) const OPTIONAL: [(&str, Version); 4] = [
     ("3.13", Version::V4_0),
     ("4.1", Version::V4_0),
@@ -55,11 +64,22 @@ impl fmt::Display for Version {
 /// This version of RabbitMQ is missing; `scripts/setup` installs it.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "there is no RabbitMQ {series} in {}: run `scripts/setup` with the argument {series} in the repository's root", directory.display()
+    "there is no RabbitMQ {series} in {}: run `scripts/setup` with the argument {} in the repository's root",
+    directory.display(),
+    self.setup_argument()
 )]
 pub struct NotInstalled {
     series: &'static str,
     directory: PathBuf,
+}
+
+impl NotInstalled {
+    fn setup_argument(&self) -> &'static str {
+        match self.series {
+            "4.3" => "testing",
+            series => series,
+        }
+    }
 }
 
 /// A RabbitMQ and its Erlang, extracted by `scripts/extract-broker`.

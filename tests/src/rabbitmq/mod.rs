@@ -111,7 +111,7 @@ impl Broker {
         self.0.version
     }
 
-    /// The series that the node runs, such as `4.2`. Several count as [`Version::V4_0`].
+    /// The series that the node runs, such as `4.2`. Several count as one [`Version`].
     pub fn series(&self) -> &'static str {
         self.0.install.series
     }

@@ -140,6 +140,7 @@ async fn neither_a_fault_nor_a_default_is_taken_for_a_policy() {
 
 /// Runs commands under a policy for all queues and exchanges, which forwards to the queue `theirs`.
 /// They must pass, and leave that queue empty. Returns what they have said.
+/// `SERIES` in a command stands for the series of the node.
 async fn assert_nothing_is_forwarded(definition: &str, commands: &[&str]) -> String {
     let broker = Broker::shared(Version::V4_3).await;
     let vhost = broker.vhost("forwarding").await;
@@ -158,11 +159,8 @@ async fn assert_nothing_is_forwarded(definition: &str, commands: &[&str]) -> Str
 
     let mut all = String::new();
     for command in commands {
-        let like = match command.starts_with("compare") {
-            true => format!("--like={}", broker.series()),
-            false => String::new(),
-        };
-        let line = format!("{command} {like} --timeout-factor=4 --url={}", vhost.uri);
+        let command = command.replace("SERIES", broker.series());
+        let line = format!("{command} --timeout-factor=4 --url={}", vhost.uri);
         let (status, said) = program(&Vec::from_iter(line.split_whitespace())).await;
         assert_eq!(broker.eval(&count).await.trim(), "{ok,0,0}", "{command}");
         assert_eq!(status, 0, "{said}");
@@ -175,11 +173,11 @@ async fn assert_nothing_is_forwarded(definition: &str, commands: &[&str]) -> Str
 async fn no_command_gives_a_policy_anything_to_forward() {
     let definition = r#"{"dead-letter-exchange":"theirs","alternate-exchange":"theirs"}"#;
     let commands = [
-        "--profile=rabbitmq-4.3 --filter basic.re* routing* exchange.* queue.arguments */max-length*",
+        "--profile=rabbitmq-SERIES --filter basic.re* routing* exchange.* queue.arguments */max-length*",
         "fuzz --conversations=8",
-        "compare --seed=0 --sequences=8 --accept-known --without=transient-queues",
+        "compare --like=SERIES --seed=0 --sequences=8 --accept-known --without=transient-queues",
         // RabbitMQ quotes the override when it refuses the second declaration.
-        "compare --generator=0.1.7 --seed=120 --steps=1,27 --only=alternate-exchange",
+        "compare --like=SERIES --generator=0.1.7 --seed=120 --steps=1,27 --only=alternate-exchange",
     ];
     assert_nothing_is_forwarded(definition, &commands).await;
 }
@@ -188,8 +186,8 @@ async fn no_command_gives_a_policy_anything_to_forward() {
 async fn what_needs_dead_letters_without_a_key_names_the_policy() {
     let definition = r#"{"dead-letter-exchange":"","dead-letter-routing-key":"theirs"}"#;
     let commands = [
-        "--profile=rabbitmq-4.3 --filter queue.arguments/dead-letter-*",
-        "compare --seed=0 --sequences=4 --only=dead-letters,reject,x-max-length",
+        "--profile=rabbitmq-SERIES --filter queue.arguments/dead-letter-*",
+        "compare --like=SERIES --seed=0 --sequences=4 --only=dead-letters,reject,x-max-length",
     ];
     let said = assert_nothing_is_forwarded(definition, &commands).await;
     let policy = "a policy sets dead-letter-routing-key to \"theirs\"\n";

@@ -9,10 +9,13 @@ use amqp_tests::Broker;
 pub(crate) const START: &[u8] =
     b"\x01\0\0\0\0\0\x1c\0\x0a\0\x0a\0\x09\0\0\0\0\0\0\0\x05PLAIN\0\0\0\x05en_US\xce";
 
-/// The profile of this node's version.
+/// The name of the profile of the series that this node runs.
+pub(crate) fn profile_name(broker: &Broker) -> String {
+    format!("rabbitmq-{}", broker.series())
+}
+
 pub(crate) fn profile(broker: &Broker) -> Profile {
-    let name = format!("rabbitmq-{}", broker.version());
-    Profile::load(&name, &checks::all()).expect("a built-in profile")
+    Profile::load(&profile_name(broker), &checks::all()).expect("a built-in profile")
 }
 
 /// The node, on a virtual host of its own.

@@ -3,8 +3,9 @@
 use amqp_tests::{Broker, Version};
 
 use crate::program::program;
+use crate::support::profile_name;
 
-/// The profile of 4.3 expects the first to deviate, and the others to pass.
+/// The node's profile expects the first to deviate, and the others to pass.
 const QUORUM: [&str; 3] = [
     "queue.quorum/reject-is-counted",
     "queue.quorum/rejected-are-dead-lettered",
@@ -30,7 +31,7 @@ async fn each_queue_type_that_is_switched_off_has_one_entry() {
     let node = Broker::builder(Version::V4_3).config(config).start().await;
 
     let checks = [&QUORUM[..], &[STREAM]].concat();
-    let (status, entries) = run(&node, "rabbitmq-4.3", &checks).await;
+    let (status, entries) = run(&node, &profile_name(&node), &checks).await;
     let expected = [
         format!("1. unimplemented: {} and 2 more", QUORUM[2]),
         format!("2. unimplemented: {STREAM}"),
@@ -52,7 +53,7 @@ async fn each_queue_type_that_is_switched_off_has_one_entry() {
     node.eval("application:set_env(rabbit, classic_queues_enabled, false)")
         .await;
     let checks = ["queue.classic/consumer-priority", "basic.get/empty"];
-    let (status, entries) = run(&node, "rabbitmq-4.3", &checks).await;
+    let (status, entries) = run(&node, &profile_name(&node), &checks).await;
     assert_eq!((status, entries.len()), (1, 1), "{entries:?}");
     assert!(entries[0].starts_with("1. not run: "), "{entries:?}");
 }
