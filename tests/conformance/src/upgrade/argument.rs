@@ -6,6 +6,8 @@ use std::fmt;
 pub(super) const HOUR: i64 = 3_600_000;
 /// The delivery limit that stands for none.
 const UNLIMITED: i64 = -1;
+/// Stands for each segment size that newer versions refuse as too small.
+pub(super) const SMALL_SEGMENT: Value = Value::Integer(4000);
 
 /// In the alphabetical order of their names. Delayed retries are missing: they depend on time, and
 /// can hang a queue with a length limit.
@@ -25,6 +27,7 @@ pub(super) enum Argument {
     MaxLength,
     MaxLengthBytes,
     MaxPriority,
+    MemberPlacementTag,
     MessageTtl,
     Overflow,
     QueueLeaderLocator,
@@ -60,7 +63,7 @@ enum Copied {
 }
 
 impl Argument {
-    const ALL: [Self; 24] = [
+    const ALL: [Self; 25] = [
         Self::ConsumerDisconnectedTimeout,
         Self::ConsumerTimeout,
         Self::DeadLetterExchange,
@@ -75,6 +78,7 @@ impl Argument {
         Self::MaxLength,
         Self::MaxLengthBytes,
         Self::MaxPriority,
+        Self::MemberPlacementTag,
         Self::MessageTtl,
         Self::Overflow,
         Self::QueueLeaderLocator,
@@ -128,6 +132,7 @@ impl Argument {
             Self::MaxLength => "x-max-length",
             Self::MaxLengthBytes => "x-max-length-bytes",
             Self::MaxPriority => "x-max-priority",
+            Self::MemberPlacementTag => "x-member-placement-tag",
             Self::MessageTtl => "x-message-ttl",
             Self::Overflow => "x-overflow",
             Self::QueueLeaderLocator => "x-queue-leader-locator",
@@ -196,6 +201,7 @@ impl Argument {
             Self::DeadLetterExchange => AsText("dead-letters"),
             Self::DeadLetterRoutingKey => AsText("dead"),
             Self::MaxAge => AsText("1D"),
+            Self::MemberPlacementTag => AsText("zone"),
             Self::DeadLetterStrategy => IfOneOf(&[Text("at-most-once"), Text("at-least-once")]),
             Self::Overflow => IfOneOf(&[
                 Text("drop-head"),

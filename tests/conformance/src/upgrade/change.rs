@@ -33,6 +33,8 @@ pub(crate) enum Evidence {
     Tried,
     /// It follows from the export and the rules of RabbitMQ.
     Read,
+    /// It follows from the two versions of RabbitMQ.
+    Known,
 }
 
 #[derive(Debug, Serialize)]
@@ -77,6 +79,6 @@ impl Change {
         let names_nothing = |case: &Case| {
             case.queues.is_empty() && case.bindings.as_ref().is_none_or(BTreeSet::is_empty)
         };
-        self.evidence == Evidence::Tried && self.cases.iter().all(names_nothing)
+        self.evidence != Evidence::Read && self.cases.iter().all(names_nothing)
     }
 }

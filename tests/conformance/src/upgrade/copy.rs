@@ -3,8 +3,8 @@
 
 use amqp_broker::ExportedQueue;
 
-use super::argument::{Argument, Value};
-use super::rules::{Series, Source};
+use super::argument::{Argument, SMALL_SEGMENT, Value};
+use super::rules::{SEGMENT_BYTES_MIN, Series, Source};
 use super::shape::{Flag, Shape, TYPE};
 use super::side::Effective;
 
@@ -69,6 +69,17 @@ pub(super) fn is_set(value: &amqp_codec::Value<'_>) -> bool {
 /// from a template, and means an integer.
 pub(super) fn value(queue: &ExportedQueue, argument: Argument, exporter: Series) -> Option<Value> {
     let key = argument.name();
+    let is_small = |bytes| (0..SEGMENT_BYTES_MIN).contains(&bytes);
+    if argument == Argument::StreamMaxSegmentSizeBytes
+        && queue
+            .declaration
+            .arguments
+            .get_i64(key)
+            .is_some_and(is_small)
+    {
+        return Some(SMALL_SEGMENT);
+    }
+
     match exporter.checks_type_of(key) {
         true => argument.copy(&queue.declaration.arguments.get(key)?),
         false => argument.copy_with_type(&queue.written_arguments.get(key)?),

@@ -6,6 +6,7 @@ use amqp_broker::{Export, ExportedBinding};
 
 use super::change::Change;
 use super::copy;
+use super::known;
 use super::names::Names;
 use super::reading::Reading;
 use super::rules::{Refusals, Series, is_standard_exchange_type};
@@ -26,6 +27,7 @@ pub(crate) struct Inventory {
     pub(super) has_exported_queues: bool,
     /// The bindings whose topic key has more than two `#`. `None` without an export.
     pub(super) bindings: Option<BTreeSet<String>>,
+    /// The changes that are read from the export, or known from the versions.
     pub(crate) read: Vec<Change>,
     pub(crate) left_out: NotTried,
 }
@@ -42,6 +44,8 @@ impl Inventory {
             let additions = Refusals::of_additions(&common, sides.rules());
             inventory.add_queues(&common, &additions, sides, None);
         }
+        let known = known::changes(sides.rules(), &inventory.shapes);
+        inventory.read.extend(known);
         inventory
     }
 
@@ -58,6 +62,7 @@ impl Inventory {
         self.bindings = Some(bindings);
 
         self.leave_out_exchanges(export);
+        self.leave_out_skipped_bindings(export, sides);
     }
 
     fn add_queues<'e>(
@@ -111,6 +116,23 @@ impl Inventory {
             if !is_standard_exchange_type(&kind) {
                 let name = names.of(&exchange.declaration.exchange, &exchange.virtual_host);
                 self.leave_out(format!("the exchange type {kind}"), &name);
+            }
+        }
+    }
+
+    /// Such a queue is server-named as a rule, and its application binds it again. So the skipped
+    /// binding is no change that should fail a run.
+    fn leave_out_skipped_bindings(&mut self, export: &Export, sides: &Sides) {
+        let [_, new] = sides.rules();
+        if !new.skips_bindings_to_reserved_queues() {
+            return;
+        }
+
+        let names = Names::new(export);
+        for binding in &export.bindings {
+            if binding.is_to_queue && binding.destination.starts_with("amq.") {
+                let what = "bindings to queues whose names begin with amq., which an import skips";
+                self.leave_out(what.to_owned(), &names.of_binding(binding));
             }
         }
     }

@@ -2,7 +2,8 @@
 //!
 //! A `survey` tells what each `side` is. By the `rules` of its series, each side gives an exported
 //! queue its own settings, and so its own `copy`. The `inventory` sorts the copies by `shape`, and
-//! has the changes that a `reading` of the export finds.
+//! has the changes that a `reading` of the export finds, and those that are `known` from the
+//! versions.
 //!
 //! A `trial` is one of the `scenarios` on a pair of shapes. An `application` takes its `step`s on
 //! one broker, which gives an `outcome`. A `run` does that on both brokers, and folds the
@@ -17,6 +18,7 @@ pub(crate) mod command;
 mod copy;
 mod difference;
 mod inventory;
+mod known;
 mod names;
 mod neighbours;
 mod outcome;

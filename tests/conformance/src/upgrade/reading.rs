@@ -27,6 +27,8 @@ pub(super) struct Reading<'e> {
     export: &'e Export,
     sides: Sides,
     refusals: Refusals<'e>,
+    /// The exchanges for which a topic permission limits the keys that a user may write.
+    restricted_exchanges: BTreeSet<Id<'e>>,
     /// Of each queue, on the old side and on the new one.
     disposals: [BTreeMap<Id<'e>, Disposal>; 2],
     findings: Findings,
@@ -38,6 +40,7 @@ impl<'e> Reading<'e> {
             export,
             sides: *sides,
             refusals: Refusals::on_import(export, sides.rules()),
+            restricted_exchanges: permissions::restricted_exchanges(export),
             disposals: Default::default(),
             findings: Findings::default(),
         }
@@ -46,6 +49,10 @@ impl<'e> Reading<'e> {
     pub(super) fn add_queue(&mut self, queue: &Queue<'e>, name: &str) {
         self.undecided_policies(queue, name);
         self.unknown_values(queue.exported, name);
+        self.dead_letter_permission(queue.exported, name);
+        for policy in queue.old.policies() {
+            self.import(policy, Some(name));
+        }
         if !self.sides.differ() {
             return;
         }
@@ -55,7 +62,6 @@ impl<'e> Reading<'e> {
         self.settings_after_import(queue, name);
         for policy in queue.old.policies() {
             self.mirroring(policy, Some(name));
-            self.import(policy, Some(name));
         }
         for chosen in [&queue.old.chosen, &queue.new.chosen] {
             self.equal_priority(&chosen.policies, Some(name));
@@ -77,11 +83,12 @@ impl<'e> Reading<'e> {
         self.unknown_exchange_types();
         self.unjudged_policies();
         self.policies_of_exchanges();
+        // Two patches of one series can differ in what they import.
+        for policy in &self.export.policies {
+            self.import(policy, None);
+        }
 
         if self.sides.differ() {
-            for policy in &self.export.policies {
-                self.import(policy, None);
-            }
             if self.export.queues.is_empty() {
                 self.policies_without_queues();
             }

@@ -1,6 +1,8 @@
 //! What to do about a change that a scenario has shown.
 
+use super::argument::{Argument, SMALL_SEGMENT};
 use super::change::{LIFT_LIMIT, SPLIT_BINDING};
+use super::rules::QueueType;
 use super::scenario::On;
 use super::shape::{Flag, Setting};
 use super::trial::Trial;
@@ -37,6 +39,14 @@ pub(super) fn for_result(trial: &Trial<'_>) -> String {
         }
         "global-prefetch" | "raised-prefetch" => OWN_PREFETCH,
         "direct-reply-to" => "do not take basic.return as a sign of whether a direct reply arrived",
+        "channel-max" => {
+            "if an application needs more, raise channel_max in the new node's rabbitmq.conf, or \
+             spread its channels over several connections"
+        }
+        "x-opt-delivery-time" => {
+            "remove this header from each message that should not wait, also from a copy for a \
+             retry; a dead letter keeps the header, and waits in a quorum queue too"
+        }
         "purge" => "do not rely on the count, and stop the consumers before a purge",
         "stream-offset" => "store the last offset in the application, and resume at that number",
         _ => "test the applications that do this against the new broker before you upgrade",
@@ -64,6 +74,12 @@ pub(super) fn for_drop(trial: &Trial<'_>) -> String {
 /// If only the new broker refuses a step.
 pub(super) fn for_refusal(trial: &Trial<'_>) -> String {
     let remedy = match (trial.setting, trial.topic.name) {
+        (Some(Setting::Argument(Argument::StreamMaxSegmentSizeBytes, SMALL_SEGMENT)), _)
+            if trial.shapes.new.is(QueueType::Stream) =>
+        {
+            "declare these streams with an x-stream-max-segment-size-bytes of 4,096 or more, in \
+             the export and in your applications"
+        }
         (Some(Setting::Argument(argument, _)), _) => {
             let name = argument.name();
             return format!(
@@ -80,6 +96,10 @@ pub(super) fn for_refusal(trial: &Trial<'_>) -> String {
         (_, "global-prefetch" | "raised-prefetch") => OWN_PREFETCH,
         (_, "message-size") => "raise max_message_size in the new node's rabbitmq.conf",
         (_, "frame-max") => "let your clients ask for a frame_max of 8192 or more",
+        (_, "cc-keys") => {
+            "put at most 64 keys into each of CC and BCC, and publish again for the others"
+        }
+        (_, "empty-body-frame") => "use a client library that sends no empty body frames",
         (_, "transaction-size") => {
             "commit more often, or raise channel_tx_message_max in the new node's rabbitmq.conf"
         }

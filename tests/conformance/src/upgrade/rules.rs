@@ -30,4 +30,4 @@ pub(crate) use queue_type::QueueType;
 pub(crate) use refusals::Refusals;
 pub(crate) use series::{Series, is_mirroring_key, is_standard_exchange_type};
 pub(crate) use settings::{Setting, Source};
-pub(crate) use validation::{ArgumentAsKey, argument_as_key};
+pub(crate) use validation::{ArgumentAsKey, SEGMENT_BYTES_MIN, SEGMENT_SIZE, argument_as_key};

@@ -60,6 +60,10 @@ pub(super) struct Effective<'e> {
 }
 
 impl Side {
+    fn first_release(self) -> Option<Series> {
+        self.series.map(Series::first_release)
+    }
+
     pub(super) fn assumed_default_type(self) -> QueueType {
         self.default_type.unwrap_or(QueueType::Classic)
     }
@@ -91,7 +95,7 @@ impl Sides {
     }
 
     fn brokers_differ(&self) -> bool {
-        self.old.series != self.new.series
+        self.old.first_release() != self.new.first_release()
             || self.old.assumed_default_type() != self.new.assumed_default_type()
     }
 
@@ -146,7 +150,8 @@ impl Sides {
     /// A sentence for each way in which the versions limit what a report is worth.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let newest = Series::NEWEST;
-        let series = BTreeSet::from_iter(self.old.series.into_iter().chain(self.new.series));
+        let [old, new] = [self.old, self.new].map(Side::first_release);
+        let series = BTreeSet::from_iter(old.into_iter().chain(new));
         let unknown = series.into_iter().filter(|series| *series > newest);
         let mut warnings = Vec::from_iter(unknown.map(|series| {
             format!(
@@ -156,7 +161,7 @@ impl Sides {
             )
         }));
 
-        if let Some((old, new)) = self.old.series.zip(self.new.series)
+        if let Some((old, new)) = old.zip(new)
             && new < old
         {
             let advice = match self.new.is_imitation {

@@ -33,6 +33,9 @@ pub(super) enum Step {
     Reconnect {
         frame_max: u32,
     },
+    /// Observes the `channel_max` that the broker has proposed. Opens no channel, because other
+    /// programs may need them.
+    ReadChannelMax,
     /// Opens a new channel, with transactions instead of confirms.
     Begin,
     Commit,
@@ -45,6 +48,8 @@ pub(super) enum Step {
     Publish(usize, Form),
     /// Publishes so many empty messages at once. Only for a transaction, which has no confirms.
     PublishEmpty(usize),
+    /// Publishes a message whose body has an empty frame between two others.
+    PublishWithEmptyFrame,
     Consume(Consumer),
     /// Adds a consumer for direct replies.
     ConsumeReplies,
@@ -106,6 +111,10 @@ pub(super) enum Form {
     Keys(&'static [&'static str]),
     /// With the routing key "copy" in this header alone.
     CopiedBy(&'static str),
+    /// With "copy" and so many other routing keys in this header.
+    CopiedWithOthers(&'static str, usize),
+    /// With a time in `x-opt-delivery-time` that is a day ahead.
+    DueTomorrow,
     Request,
     /// To the `reply_to` of the last message.
     Reply,
@@ -136,9 +145,9 @@ impl Step {
     /// The steps that are not named here observe deliveries, or have no result of their own.
     pub(super) fn observation(self) -> Observation {
         match self {
-            Self::Publish(..) => Observation::Confirms,
+            Self::Publish(..) | Self::PublishWithEmptyFrame => Observation::Confirms,
             Self::ReadDeadLetters => Observation::DeadLetters,
-            Self::Purge => Observation::Count,
+            Self::Purge | Self::ReadChannelMax => Observation::Count,
             _ => Observation::Deliveries,
         }
     }

@@ -216,6 +216,59 @@ async fn the_changes_name_the_queues_of_the_export_and_the_broker_never_hears_of
 }
 
 #[tokio::test]
+async fn the_changes_from_4_3_to_4_4_have_remedies() {
+    let old = Broker::builder().version(Version::V4_3).start().await;
+    let old = old.expect("a port");
+    let stream = |name: &str, bytes: u32| json!({"name": name, "arguments": {"x-queue-type": "stream", "x-stream-max-segment-size-bytes": bytes}});
+    let definitions = json!({"queues": [
+        {"name": "jobs", "arguments": {"x-queue-type": "quorum", "x-member-placement-tag": "az"}},
+        {"name": "mails"},
+        {"name": "tagged", "arguments": {"x-member-placement-tag": "az"}},
+        stream("small", 4095),
+        stream("large", 4096),
+    ]});
+
+    let checked = check(&format!("{} --like 4.4", old.url()), &definitions, "").await;
+    #[rustfmt::skip]
+    let rows: [(_, _, _, _, &[&str]); 11] = [
+        // The name, the evidence, a part of what happens now, a part of the remedy, the queues.
+        ("messages:undeclared-copy", "tried", "refuses", "remove", &["small", "tagged"]),
+        ("answer:x-member-placement-tag", "tried", "406", "remove", &["tagged"]),
+        ("answer:x-stream-max-segment-size-bytes", "tried", "406", "4,096 or more", &["small"]),
+        ("order:x-opt-delivery-time", "tried", "consumer A gets m2", "this header", &["jobs"]),
+        ("header:decimal-in-stream", "known", "without", "string", &["large", "small"]),
+        ("answer:pending-replies", "known", "connection.close 506", "two gets", &[]),
+        ("answer:changed-permissions", "known", "connection.close 320", "reconnect", &[]),
+        ("answer:channel-max", "tried", "up to 256 channels", "raise channel_max", &[]),
+        ("answer:cc-keys", "tried", "the limit is 64", "at most 64 keys", &[]),
+        ("answer:empty-body-frame", "tried", "connection.close 501", "no empty body", &[]),
+        ("reply-code:frame-max", "tried", "connection.close 530", "this error", &[]),
+    ];
+    let text = &checked.text;
+    assert_eq!(checked.kinds(), rows.map(|(kind, ..)| kind), "{text}");
+    for (kind, evidence, now, remedy, queues) in rows {
+        let change = checked.change(kind);
+        assert_eq!(change["evidence"], evidence, "{change}");
+        assert!(
+            change["cases"][0]["now"].to_string().contains(now),
+            "{change}"
+        );
+        assert!(change["remedy"].to_string().contains(remedy), "{change}");
+        assert_eq!(checked.queues(kind), queues, "{change}");
+    }
+    assert_eq!(
+        checked.only("answer:channel-max", "before"),
+        "up to 2047 channels"
+    );
+    assert!(
+        checked.change("answer:cc-keys")["cases"][1]["now"]
+            .to_string()
+            .contains("'BCC'")
+    );
+    assert!(text.contains("[answer:pending-replies]\n  (known from the versions, not tried)\n"));
+}
+
+#[tokio::test]
 async fn a_cause_that_shows_in_many_scenarios_has_one_entry() {
     let no_consumers = refusing(|method| matches!(method, Method::BasicConsume(_)));
     let marks = rewrites(|deliver: &mut basic::Deliver<'static>| deliver.redelivered = true);
@@ -373,7 +426,7 @@ async fn the_first_lines_tell_of_a_version_beyond_the_rules_and_of_a_downgrade()
     let rows = [
         // The brokers, the warnings, and whether Erlang gets PCRE2.
         (format!("{v4_3} --with {v5_0}"), vec![newer("5.0")], true),
-        (v4_4, vec![newer("4.4"), downgrade], false),
+        (v4_4, vec![downgrade], false),
         (v4_3, vec![], true),
     ];
     let runs = rows
@@ -614,6 +667,10 @@ async fn a_bad_export_is_refused_before_any_connection() {
         (
             json!({"queues": [{"name": "a"}, {"name": 1}]}),
             "`queues[1].name` must be a string",
+        ),
+        (
+            json!({"bindings": [{"source": "x", "destination": "q", "destination_type": "stream"}]}),
+            "`bindings[0].destination_type` must be",
         ),
         (
             json!({"asyncapi": "3.0.0"}),

@@ -44,6 +44,16 @@ impl Application {
         self.open(Mode::Confirms).await
     }
 
+    pub(super) fn channel_max(&mut self) -> Seen {
+        let opened = self.connection()?.opened();
+        let opened = opened.ok_or_else(|| Failure::new("a connection", NO_CONNECTION))?;
+        let channels = match opened.tune.channel_max {
+            0 => u16::MAX,
+            limit => limit,
+        };
+        Ok(format!("up to {channels} channels"))
+    }
+
     pub(super) async fn close(&mut self) {
         if let Some(connection) = self.connection.take() {
             // The connection ends either way.

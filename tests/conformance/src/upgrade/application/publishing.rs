@@ -1,7 +1,9 @@
 //! The steps that publish.
 
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
 use amqp_codec::basic::{self, Properties};
-use amqp_codec::{Array, Method, MethodId, Table, Value, content, table};
+use amqp_codec::{Array, Method, MethodId, Table, Value, content, frame, table};
 
 use super::channel::{ACCEPTED, Mode};
 use super::{Application, CHANNEL, Message, REPLY_TO, Seen, list};
@@ -11,6 +13,7 @@ use crate::wire::failure::Failure;
 use crate::wire::shorthand::short;
 
 const PERSISTENT: u8 = 2;
+const DAY: Duration = Duration::from_hours(24);
 
 impl Application {
     pub(super) async fn publish_all(&mut self, count: usize, form: Form) -> Seen {
@@ -46,6 +49,22 @@ impl Application {
         Ok(ACCEPTED.to_owned())
     }
 
+    pub(super) async fn publish_with_empty_frame(&mut self) -> Seen {
+        let publish = basic::Publish {
+            routing_key: self.queue.clone(),
+            ..Default::default()
+        };
+        self.last_sent = Some(MethodId::BASIC_PUBLISH);
+        let connection = self.connection()?;
+        let mut head = Vec::new();
+        content::encode_head(CHANNEL, &publish, &Properties::EMPTY, 2, &mut head)?;
+        connection.send_bytes(&head).await?;
+        for part in ["m", "", "1"].map(str::as_bytes) {
+            connection.send_frame(frame::BODY, CHANNEL, part).await?;
+        }
+        Ok(self.confirm().await?.unwrap_or("confirmed").to_owned())
+    }
+
     fn compose(&self, form: Form, index: usize) -> Message {
         let mut key = self.queue.clone();
         let mut body = format!("m{}", self.published);
@@ -74,6 +93,17 @@ impl Application {
                 let headers = Table::from_iter([(short(header), Array::from_iter(["copy"]))]);
                 properties.headers = Some(headers.into());
             }
+            Form::CopiedWithOthers(header, others) => {
+                let others = (0..others).map(|number| format!("other-{number}"));
+                let keys = Array::from_iter(others.chain(["copy".to_owned()]));
+                properties.headers = Some(Table::from_iter([(short(header), keys)]).into());
+            }
+            Form::DueTomorrow => {
+                let now = SystemTime::now().duration_since(UNIX_EPOCH);
+                let millis = i64::try_from((now.unwrap_or_default() + DAY).as_millis());
+                let headers = table! { "x-opt-delivery-time" => millis.unwrap_or(i64::MAX) };
+                properties.headers = Some(headers.into());
+            }
             Form::Request => properties.reply_to = Some(REPLY_TO),
             Form::Reply => key = self.last.properties.reply_to.clone().unwrap_or_default(),
         }
@@ -100,7 +130,10 @@ impl Application {
         let connection = self.connection()?;
         let sending = connection.send_content(CHANNEL, publish, &message.properties, &message.body);
         sending.await?;
+        self.confirm().await
+    }
 
+    async fn confirm(&mut self) -> Result<Option<&'static str>, Failure> {
         let mut problem = None;
         while self.mode == Mode::Confirms {
             match self.answer().await? {

@@ -19,7 +19,8 @@ const NAME_WIDTH: usize = 56;
 /// For a change that was read, which can have a case for each policy.
 const CASES_MAX: usize = 8;
 const NEVER_TRIED: &str = "your exchanges, bindings and permissions; waiting for a consumer to time \
-    out or a queue to expire; restarts, clusters, speed, plugins and other protocols";
+    out or a queue to expire; leaving replies unread; restarts, clusters, speed, plugins and other \
+    protocols";
 
 /// What `--json` writes.
 #[derive(Debug, Default, Serialize)]
@@ -136,6 +137,10 @@ fn page(change: &Change) -> String {
     let mut text = format!("\n{}", line(format!("{} [{}]", change.title, change.kind)));
     let shown = match change.evidence {
         Evidence::Tried => change.cases.len(),
+        Evidence::Known => {
+            text += "  (known from the versions, not tried)\n";
+            change.cases.len()
+        }
         Evidence::Read => {
             text += "  (read from the export, not tried)\n";
             change.cases.len().min(CASES_MAX)

@@ -1,4 +1,5 @@
 mod dead_letters;
+mod patches;
 mod unjudged;
 
 use serde_json::{Value, json};
@@ -91,7 +92,7 @@ fn queue(name: &str, queue_type: &str) -> Value {
 #[test]
 fn each_scenario_fits_a_common_shape() {
     let common = Inventory::new(None, &upgrade());
-    assert_eq!((common.shapes.len(), common.left_out.len()), (21, 0));
+    assert_eq!((common.shapes.len(), common.left_out.len()), (22, 0));
 
     let trials = Plan::new(&common).scenarios;
     for scenario in TOPICS.iter().flat_map(|topic| topic.scenarios) {
@@ -141,7 +142,7 @@ fn a_copy_has_what_arguments_and_policies_mean_together() {
             "classic", "the policy key consumer-timeout, the policy key ha-mode"),
         (json!({"x-max-length": "1", "x-expires": -1, "x-single-active-consumer": false}), json!(null), json!(null),
             "classic", ""),
-        (json!({"x-stream-max-segment-size-bytes": 2}), json!(null), json!(null),
+        (json!({"x-stream-max-segment-size-bytes": 5000}), json!(null), json!(null),
             "stream x-stream-max-segment-size-bytes=100000000", ""),
         (json!({"x-delayed-retry-min": 1}), json!(null), json!(null),
             "quorum", "the argument x-delayed-retry-min"),
@@ -452,7 +453,7 @@ fn an_export_without_queues_gets_the_common_shapes_and_its_policies_are_read() {
         "queues": [],
     });
     let found = inventory(&definitions, upgrade());
-    assert_eq!(found.shapes.len(), 21);
+    assert_eq!(found.shapes.len(), 22);
     assert_eq!(
         names(&found),
         [

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::difference::kind::{Class, Kind};
 use crate::upgrade::change::{Case, Change, Evidence, LIFT_LIMIT, SPLIT_BINDING};
-use crate::upgrade::rules::{ArgumentAsKey, Construct, RegexLibrary};
+use crate::upgrade::rules::{ArgumentAsKey, Construct, RegexLibrary, SEGMENT_SIZE};
 
 /// In the order of a report.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,6 +30,7 @@ pub(super) enum Finding {
     KeyRefused(String),
     PatternSyntax,
     PermissionPattern,
+    DeadLetterPermission,
     UndecidedPermission,
     DelayedMessages,
     BindingKey,
@@ -76,6 +77,7 @@ impl Finding {
             Self::KeyRefused(key) => named(Class::Answer, &format!("import-{key}")),
             Self::PatternSyntax => named(Class::Answer, "pattern-syntax"),
             Self::PermissionPattern => named(Class::Answer, "permission-pattern"),
+            Self::DeadLetterPermission => named(Class::Answer, "dead-letter-permission"),
             Self::UndecidedPermission => named(Class::Answer, "undecided-permission"),
             Self::DelayedMessages => named(Class::Answer, "x-delayed-message"),
             Self::BindingKey => named(Class::Answer, "routing"),
@@ -120,6 +122,9 @@ impl Finding {
             Self::PatternSyntax => "The import of the file is refused for the syntax of a pattern",
             Self::PermissionPattern => {
                 "The import of the file is refused for the pattern of a permission"
+            }
+            Self::DeadLetterPermission => {
+                "The dead-letter key of a new queue now needs a topic permission"
             }
             Self::UndecidedPermission => {
                 "Not judged: whether a permission still matches a name that is not ASCII"
@@ -178,13 +183,26 @@ impl Finding {
             Self::MirroringRefused => {
                 "remove the ha- keys from the policy, and the policy itself if it has no others"
             }
-            Self::KeyRefused(key) if key == "pattern" => "shorten the pattern to 1,024 bytes",
+            Self::KeyRefused(key) if key == "pattern" => {
+                "shorten the pattern to 1,024 bytes, or to 4,096 for 4.3.8, 4.4.1 and later patches"
+            }
+            Self::KeyRefused(key) if key == "definition-size" => {
+                "shorten the definition to less than 64 KiB, or raise policies.max_definition_size \
+                 in the new node's rabbitmq.conf"
+            }
+            Self::KeyRefused(key) if key == SEGMENT_SIZE => {
+                &format!("raise {key} to 4,096 or more")
+            }
             Self::KeyRefused(key) if key == "apply-to" => "set apply-to to queues",
             Self::KeyRefused(key) => &format!(
                 "remove {key} from the policy, and the policy itself if it has no other key"
             ),
             Self::PatternSyntax => "rewrite that part of the pattern before you upgrade",
             Self::PermissionPattern => "rewrite or shorten the pattern before you upgrade",
+            Self::DeadLetterPermission => {
+                "let the topic permission of each user that declares these queues write their \
+                 dead-letter keys"
+            }
             Self::UndecidedPermission => {
                 "spell out the classes of the pattern, such as [^.] in place of \\w"
             }

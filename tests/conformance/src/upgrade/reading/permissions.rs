@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use amqp_broker::ExportedPermission;
+use amqp_broker::{Export, ExportedPermission, ExportedQueue};
 
 use super::Reading;
 use super::findings::{Finding, Text};
+use super::routing::Id;
 use super::unjudged::OTHER_LETTERS;
+use crate::upgrade::argument::Argument;
 use crate::upgrade::names;
 use crate::upgrade::rules::latin1_prefix;
 
@@ -24,15 +26,44 @@ impl Reading<'_> {
                     let text = Text::refused_construct(when(), &construct, library);
                     self.findings.add(Finding::PermissionPattern, text, None);
                 }
-                if new.refuses_length_of(pattern) && !old.refuses_length_of(pattern) {
+                if let Some(max) = new.pattern_bytes_max()
+                    && pattern.len() > max
+                    && !old.refuses_length_of(pattern)
+                {
+                    let max = format!("{},{:03}", max / 1000, max % 1000);
                     let text = Text {
                         when: when(),
                         before: format!("a pattern has {} bytes", pattern.len()),
-                        now: format!("RabbitMQ {new} refuses more than 1,024"),
+                        now: format!("RabbitMQ {new} refuses more than {max}"),
                     };
                     self.findings.add(Finding::PermissionPattern, text, None);
                 }
             }
+        }
+    }
+
+    /// The export does not show which user declares a queue, so no pattern is matched with its key.
+    pub(super) fn dead_letter_permission(&mut self, queue: &ExportedQueue, name: &str) {
+        let [old, new] = self.sides.rules();
+        let arguments = &queue.declaration.arguments;
+        if !old.authorizes_dead_letter_key()
+            && new.authorizes_dead_letter_key()
+            && arguments.contains_key(Argument::DeadLetterRoutingKey.name())
+            && let Some(exchange) = arguments.get_str(Argument::DeadLetterExchange.name())
+            && self
+                .restricted_exchanges
+                .contains(&(&*queue.virtual_host, exchange))
+        {
+            let text = Text {
+                when: format!(
+                    "Declaring a new queue that dead-letters to {exchange}, as a user with topic \
+                     permissions for that exchange"
+                ),
+                before: "any x-dead-letter-routing-key is accepted".to_owned(),
+                now: "channel.close 403, unless the user may write that key".to_owned(),
+            };
+            self.findings
+                .add(Finding::DeadLetterPermission, text, Some(name));
         }
     }
 
@@ -67,4 +98,14 @@ impl Reading<'_> {
             }
         }
     }
+}
+
+/// The first pattern of a topic permission is the one for writing.
+pub(super) fn restricted_exchanges(export: &Export) -> BTreeSet<Id<'_>> {
+    let allows_all = |pattern: &String| matches!(&**pattern, ".*" | "^.*" | "^.*$");
+    let restricting = export.permissions.iter();
+    restricting
+        .filter(|permission| !permission.patterns.first().is_some_and(allows_all))
+        .filter_map(|permission| Some((&*permission.virtual_host, permission.exchange.as_deref()?)))
+        .collect()
 }

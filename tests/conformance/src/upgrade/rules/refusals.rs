@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use amqp_broker::{Export, ExportedPolicy};
 
-use super::{Series, is_mirroring_key};
+use super::{SEGMENT_SIZE, Series, is_mirroring_key};
 
 /// The virtual host and the name of a policy, and whether it is an operator policy.
 type PolicyId<'p> = (&'p str, &'p str, bool);
@@ -23,8 +23,9 @@ impl<'e> Refusals<'e> {
             // A node that was upgraded in place keeps its mirroring policies, and exports them.
             let refused_before = old.refused_keys(policy);
             let mut keys = new.refused_keys(policy);
+            let is_other_series = old.first_release() != new.first_release();
             keys.retain(|key| {
-                old != new && (is_mirroring_key(key) || !refused_before.contains(key))
+                !refused_before.contains(key) || is_other_series && is_mirroring_key(key)
             });
             keys
         })
@@ -50,7 +51,8 @@ impl<'e> Refusals<'e> {
             }
 
             let mut rest = policy.clone();
-            for key in &keys {
+            // The remedy for a small segment is a larger one, so that key stays.
+            for key in keys.iter().filter(|key| *key != SEGMENT_SIZE) {
                 rest.definition.remove(key);
             }
             refusals.insert(id(policy), Refusal { keys, rest });

@@ -6,9 +6,12 @@ use amqp_codec::{Table, Value};
 
 use super::{Series, is_mirroring_key};
 
-/// From 4.2.8 and 4.3.2 (`rabbit_re`).
-const PATTERN_BYTES_MAX: usize = 1024;
+const DEFINITION_BYTES_MAX: usize = 65_536;
 
+/// The key for the size of a stream's segments.
+pub(crate) const SEGMENT_SIZE: &str = "stream-max-segment-size-bytes";
+/// For the series that have a smallest size.
+pub(crate) const SEGMENT_BYTES_MIN: i64 = 4096;
 const SEGMENT_BYTES_MAX: i64 = 3_000_000_000;
 
 /// The values that a key of a policy can have.
@@ -17,6 +20,7 @@ enum Values {
     /// The series does not have the key, or denies it by default.
     None,
     Text,
+    NonEmptyText,
     OneOf(&'static [&'static str]),
     AtLeast(i64),
     Between(i64, i64),
@@ -28,7 +32,8 @@ enum Values {
 
 impl Series {
     /// The keys of a policy's definition for which this series refuses the policy, in their order.
-    /// Before them come `pattern`, `apply-to` and `definition`, if that field is refused.
+    /// Before them come `pattern`, `apply-to` and `definition`, if that field is refused, and
+    /// `definition-size`. No `Export` has a name beyond the 1,024 bytes that 4.4.1 allows.
     ///
     /// A key that we do not know may belong to a plugin, and is not refused.
     pub(crate) fn refused_keys(self, policy: &ExportedPolicy) -> Vec<String> {
@@ -41,6 +46,11 @@ impl Series {
         }
         if policy.definition.is_empty() {
             refused.push("definition".to_owned());
+        }
+        if self.limits_size_of_definition()
+            && erlang_size(&policy.definition) > DEFINITION_BYTES_MAX
+        {
+            refused.push("definition-size".to_owned());
         }
 
         for (key, value) in &policy.definition {
@@ -60,7 +70,8 @@ impl Series {
 
     /// For the pattern of a policy or of a permission.
     pub(crate) fn refuses_length_of(self, pattern: &str) -> bool {
-        self >= Self::V4_2 && pattern.len() > PATTERN_BYTES_MAX
+        self.pattern_bytes_max()
+            .is_some_and(|max| pattern.len() > max)
     }
 
     fn knows_apply_to(self, apply_to: &str) -> bool {
@@ -73,7 +84,7 @@ impl Series {
 
     /// Returns `None` for a key that no series and no bundled plugin has.
     fn values_of(self, key: &str) -> Option<Values> {
-        use Values::{Age, Any, AtLeast, Between, OneOf, Text};
+        use Values::{Age, Any, AtLeast, Between, NonEmptyText, OneOf, Text};
 
         let since = |first, values| match self >= first {
             true => values,
@@ -93,9 +104,13 @@ impl Series {
             "delayed-retry-type" => since(Self::V4_3, OneOf(&DELAYED_RETRY_TYPES)),
             "delayed-retry-min" | "delayed-retry-max" => since(Self::V4_3, AtLeast(1)),
             "max-age" => Age,
-            "stream-max-segment-size-bytes" => Between(0, SEGMENT_BYTES_MAX),
+            SEGMENT_SIZE if self.refuses_small_segments() => {
+                Between(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX)
+            }
+            SEGMENT_SIZE => Between(0, SEGMENT_BYTES_MAX),
             "stream-filter-size-bytes" => since(Self::V3_13, Between(16, 255)),
             "target-group-size" => since(Self::V3_13, AtLeast(1)),
+            "member-placement-tag" => since(Self::V4_4, NonEmptyText),
             "queue-mode" => OneOf(&["default", "lazy"]),
             "queue-version" => Between(1, 2),
             "queue-leader-locator" => OneOf(&LEADER_LOCATORS),
@@ -134,6 +149,7 @@ impl Series {
             | "max-in-memory-bytes"
             | "delivery-limit"
             | "target-group-size"
+            | "member-placement-tag"
             | "delayed-retry-type"
             | "delayed-retry-min"
             | "delayed-retry-max" => true,
@@ -186,7 +202,7 @@ pub(crate) fn argument_as_key(key: &str) -> Option<ArgumentAsKey> {
         return None;
     }
     // A key that is gone, or that needs a plugin, would be refused too.
-    match Series::V4_3.values_of(name)? {
+    match Series::NEWEST.values_of(name)? {
         Values::None | Values::Any => None,
         _ => Some(ArgumentAsKey::Key(name.to_owned())),
     }
@@ -195,7 +211,16 @@ pub(crate) fn argument_as_key(key: &str) -> Option<ArgumentAsKey> {
 /// Whether the key is one of federation, or one that we do not know.
 pub(super) fn may_be_queue_key_of_plugin(key: &str) -> bool {
     // Each series knows the same keys here, also those that it refuses.
-    FEDERATION_KEYS.contains(&key) || Series::V4_3.values_of(key).is_none()
+    FEDERATION_KEYS.contains(&key) || Series::NEWEST.values_of(key).is_none()
+}
+
+/// The size of a definition as a list of pairs in Erlang's external term format, which is how a
+/// node measures it. The result is exact for texts, and a few bytes too large for each number.
+fn erlang_size(definition: &Table<'_>) -> usize {
+    // What that format needs beyond the encoding of AMQP.
+    const FOR_THE_LIST: usize = 3;
+    const FOR_EACH_PAIR: usize = 6;
+    definition.encoded_len() + FOR_THE_LIST + FOR_EACH_PAIR * definition.iter().count()
 }
 
 /// Whether the other keys of the definition allow this one.
@@ -225,6 +250,7 @@ impl Values {
         match self {
             Self::None => false,
             Self::Text => value.as_str().is_some(),
+            Self::NonEmptyText => value.as_str().is_some_and(|text| !text.is_empty()),
             Self::OneOf(names) => value.as_str().is_some_and(|name| names.contains(&name)),
             Self::AtLeast(lowest) => Self::Between(lowest, i64::MAX).contains(value),
             Self::Between(lowest, highest) => value
@@ -278,6 +304,14 @@ mod tests {
             (new, "max-priority", json!(5), false),
             (new, "federation-upstream-set", json!("all"), true),
             (new, "key-of-a-plugin", json!(1), true),
+            (new, "member-placement-tag", json!("az"), false),
+            (Series::V4_4, "member-placement-tag", json!("az"), true),
+            (Series::V4_4, "member-placement-tag", json!(""), false),
+            (new.at_patch(7), SEGMENT_SIZE, json!(4095), true),
+            (new.at_patch(8), SEGMENT_SIZE, json!(4095), false),
+            (new.at_patch(8), SEGMENT_SIZE, json!(4096), true),
+            (Series::V4_4, SEGMENT_SIZE, json!(4095), true),
+            (Series::V4_4.at_patch(1), SEGMENT_SIZE, json!(4095), false),
         ];
         for (series, key, value, is_accepted) in cases {
             let refused = series.refused_keys(&policy(&json!({key: value, "max-length": 1})));
@@ -341,5 +375,8 @@ mod tests {
         let refused_by = |series: Series| series.refused_keys(&policy);
         assert_eq!(refused_by(Series::V3_11), ["apply-to", "definition"]);
         assert_eq!(refused_by(Series::V4_3), ["pattern", "definition"]);
+        assert_eq!(refused_by(Series::V4_3.at_patch(8)), ["definition"]);
+        assert_eq!(refused_by(Series::V4_4), ["pattern", "definition"]);
+        assert_eq!(refused_by(Series::V4_4.at_patch(1)), ["definition"]);
     }
 }

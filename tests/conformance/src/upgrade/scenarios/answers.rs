@@ -220,3 +220,14 @@ pub(super) const TRANSACTION_SIZE: Topic = Topic {
         steps: &[DeclareExchange, Begin, PublishEmpty(10_001), Commit],
     }],
 };
+
+pub(super) const CHANNEL_MAX: Topic = Topic {
+    class: Class::Answer,
+    name: "channel-max",
+    title: Some((Count, Title::BeforeResult("A connection can now have"))),
+    scenarios: &[Scenario {
+        when: "Negotiating the number of channels",
+        on: PlainQueue,
+        steps: &[ReadChannelMax],
+    }],
+};

@@ -42,4 +42,8 @@ pub(super) static TOPICS: &[Topic] = &[
     answers::EXCLUSIVE_WITH_LOCATOR,
     answers::TRANSACTION_SIZE,
     order::RAISED_PREFETCH,
+    answers::CHANNEL_MAX,
+    routing::MANY_KEYS,
+    routing::EMPTY_BODY_FRAME,
+    order::DELIVERY_TIME,
 ];

@@ -235,3 +235,23 @@ pub(super) const RAISED_PREFETCH: Topic = Topic {
         ],
     }],
 };
+
+pub(super) const DELIVERY_TIME: Topic = Topic {
+    class: Class::Order,
+    name: "x-opt-delivery-time",
+    title: Some((
+        Deliveries,
+        Title::Fixed("A message with the header x-opt-delivery-time is delivered at another time"),
+    )),
+    scenarios: &[Scenario {
+        when: "Publishing m1 with tomorrow as its x-opt-delivery-time, and then m2",
+        on: Copies(&[NoStream]),
+        steps: &[
+            DECLARE,
+            Publish(1, DueTomorrow),
+            Publish(1, Plain),
+            CONSUME,
+            Collect,
+        ],
+    }],
+};

@@ -109,3 +109,41 @@ pub(super) const FRAME_MAX: Topic = Topic {
         ],
     }],
 };
+
+/// The keys go to a private exchange, where they cannot name somebody else's queue.
+pub(super) const MANY_KEYS: Topic = Topic {
+    class: Class::Messages,
+    name: "cc-keys",
+    title: None,
+    scenarios: &[
+        Scenario {
+            when: "Publishing with 65 keys in CC",
+            on: PlainQueue,
+            steps: &[
+                DECLARE,
+                Bind("direct", "copy"),
+                Publish(1, CopiedWithOthers("CC", 64)),
+            ],
+        },
+        Scenario {
+            when: "Publishing with 65 keys in BCC",
+            on: PlainQueue,
+            steps: &[
+                DECLARE,
+                Bind("direct", "copy"),
+                Publish(1, CopiedWithOthers("BCC", 64)),
+            ],
+        },
+    ],
+};
+
+pub(super) const EMPTY_BODY_FRAME: Topic = Topic {
+    class: Class::Messages,
+    name: "empty-body-frame",
+    title: None,
+    scenarios: &[Scenario {
+        when: "Publishing a body with an empty frame in it",
+        on: PlainQueue,
+        steps: &[DECLARE, PublishWithEmptyFrame, CONSUME, Work(1)],
+    }],
+};

@@ -217,7 +217,7 @@ async fn v4_3_refuses_permissions_and_leaves_a_stuck_consumer_its_messages() {
     let brokers = format!("{old} --with {} --timeout-factor 5", node.uri());
 
     for list in ["permissions", "topic_permissions"] {
-        for pattern in [r"^[\w-.]+$", &"a".repeat(1025)] {
+        for pattern in [r"^[\w-.]+$", &"a".repeat(4097)] {
             let refused = json!({
                 list: [{"vhost": "/", "user": "guest", "exchange": "amq.topic", "configure": "", "write": "", "read": pattern}],
                 "queues": [{"vhost": "/", "name": "q", "arguments": {"x-queue-type": "classic"}}],

@@ -124,7 +124,7 @@ fn contests() -> Vec<Contest> {
         ("max-age", json!(["100s", "200s"]), &[Stream]),
         (
             "stream-max-segment-size-bytes",
-            json!([1000, 2000]),
+            json!([10_000, 20_000]),
             &[Stream],
         ),
     ];
@@ -163,8 +163,8 @@ impl Contest {
         }
         cases.retain(|case| case.is_accepted_by(series));
         assert!(
-            !cases.is_empty() || series != Series::V4_3,
-            "4.3 has {}, but the rules refuse each case",
+            !cases.is_empty() || series < Series::V4_3,
+            "{series} has {}, but the rules refuse each case",
             self.key
         );
         cases

@@ -1,4 +1,4 @@
-//! A node judges the rules on the types of arguments and on binding keys.
+//! A node judges the rules on the types of arguments, on binding keys and on dead-letter keys.
 
 use amqp_codec::{MethodFields, MethodId, queue};
 use serde_json::json;
@@ -11,6 +11,7 @@ use super::node::{CHANNEL, Node, short};
 pub(super) async fn compare(node: &Node) -> Vec<String> {
     let mut mismatches = compare_types_of_arguments(node).await;
     mismatches.extend(compare_binding_keys(node).await);
+    mismatches.extend(compare_dead_letter_key(node).await);
     mismatches
 }
 
@@ -68,6 +69,24 @@ async fn compare_binding_keys(node: &Node) -> Vec<String> {
         }
     }
     mismatches
+}
+
+async fn compare_dead_letter_key(node: &Node) -> Option<String> {
+    const RESTRICT: &str = r#"ok = rabbit_auth_backend_internal:set_topic_permissions(
+        <<"guest">>, <<"/">>, <<"amq.topic">>, <<"^allowed$">>, <<".*">>, <<"test">>)"#;
+    node.call(RESTRICT, &json!({})).await;
+
+    let arguments =
+        json!({"x-dead-letter-exchange": "amq.topic", "x-dead-letter-routing-key": "other"});
+    let declare = queue::Declare {
+        queue: short("dead-lettering"),
+        durable: true,
+        arguments: table(&arguments),
+        ..Default::default()
+    };
+    let is_refused = is_refused(node, declare).await;
+    (is_refused != node.series.authorizes_dead_letter_key())
+        .then(|| format!("a dead-letter key without a permission is refused: {is_refused}"))
 }
 
 async fn is_refused(node: &Node, request: impl MethodFields) -> bool {

@@ -69,11 +69,12 @@ async fn v4_3_gives_generated_queues_the_policies_that_the_rules_say() {
     }
 
     mismatches.extend(compare_patterns(&node).await);
+    mismatches.extend(compare_limits(&node).await);
 
     eprintln!("RabbitMQ {}: {counts:?}", node.series);
     assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 
-    if node.series == Series::V4_3 && seeds() == DEFAULT_SEEDS {
+    if node.series >= Series::V4_3 && seeds() == DEFAULT_SEEDS {
         assert!(
             counts.refused_policies >= 20
                 && counts.accepted_policies >= 20
@@ -101,6 +102,44 @@ async fn compare_patterns(node: &Node) -> Vec<String> {
         for (pattern, outcome) in patterns.iter().zip(outcomes) {
             if outcome.is_err() != (refusing == Some(library)) {
                 mismatches.push(format!("{library} gives {outcome:?} for {pattern}"));
+            }
+        }
+    }
+    mismatches
+}
+
+/// Returns a line for each policy at a limit of which the node thinks otherwise.
+async fn compare_limits(node: &Node) -> Vec<String> {
+    let text = |bytes: usize| "a".repeat(bytes);
+    let expiring = || json!({"expires": 1});
+    let mut cases = Vec::new();
+    for excess in [0, 1] {
+        let segments = json!({"stream-max-segment-size-bytes": 4096 - excess});
+        let tag = json!({"member-placement-tag": text(1 - excess)});
+        // With its key, this text fills 64 KiB.
+        let large = json!({"alternate-exchange": text(65_499 + excess)});
+        cases.extend([
+            (text(1024 + excess), expiring()),
+            (text(4096 + excess), expiring()),
+            (text(1), segments),
+            (text(1), tag),
+            (text(1), large),
+        ]);
+    }
+
+    let mut mismatches = Vec::new();
+    for (index, (pattern, definition)) in cases.into_iter().enumerate() {
+        for is_operator in [false, true] {
+            let policy = json!({
+                "vhost": "/", "name": "p", "pattern": pattern, "apply-to": "all", "priority": 0,
+                "definition": definition, "operator": is_operator,
+            });
+            let file = definitions(&[], &[policy], &[]);
+            let refused = node.series.refused_keys(&read(&file).policies[0]);
+            if node.import(&[file]).await[0].is_ok() != refused.is_empty() {
+                mismatches.push(format!(
+                    "limit {index}, operator policy {is_operator}: the rules refuse {refused:?}"
+                ));
             }
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! | variable | meaning | default |
 //! |---|---|---|
-//! | `AMQP_RULES_SERIES` | the node's series, although the tests are named `v4_3` | `4.3` |
+//! | `AMQP_RULES_SERIES` | the node's series, although the tests are named `v4_3` | that of the other tests named `v4_3` |
 //! | `AMQP_RULES_SEEDS` | the seeds of the generated exports | `0..8` |
 //!
 //! ```sh

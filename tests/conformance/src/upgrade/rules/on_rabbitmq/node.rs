@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use amqp_codec::ShortStr;
 use amqp_tests::rabbitmq::Builder;
-use amqp_tests::{Broker, RawClient};
+use amqp_tests::{Broker, RawClient, Version};
 use serde_json::Value as Json;
 
 use super::super::Series;
@@ -21,13 +21,16 @@ pub(super) struct Node {
 impl Node {
     /// Starts a node of the series that `AMQP_RULES_SERIES` names.
     pub(super) async fn start() -> Self {
-        let name = std::env::var("AMQP_RULES_SERIES").unwrap_or_else(|_| "4.3".to_owned());
-        let builder = Builder::of_series(&name).expect("AMQP_RULES_SERIES names a series");
-        let (major, minor) = name.split_once('.').expect("a series has a dot");
-        let number = |text: &str| text.parse().expect("a series has two numbers");
+        let builder = match std::env::var("AMQP_RULES_SERIES") {
+            Ok(name) => Builder::of_series(&name).expect("AMQP_RULES_SERIES names a series"),
+            Err(_) => Broker::builder(Version::V4_3),
+        };
+        let broker = builder.start().await;
+        let version = broker.eval("list_to_atom(rabbit_misc:version())").await;
+        let series = Series::of_version(version.trim().trim_matches('\''));
         Self {
-            broker: builder.start().await,
-            series: Series::new(number(major), number(minor)),
+            broker,
+            series: series.expect("the node tells its version"),
             call_count: AtomicU64::new(0),
         }
     }
