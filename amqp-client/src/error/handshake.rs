@@ -83,7 +83,7 @@ pub enum HandshakeError {
     /// The server ended the connection after a login frame (connection.start-ok or connection.secure-ok) of more than
     /// 4,096 bytes. RabbitMQ accepts 8,192 bytes unless its `initial_frame_max` is raised, and 4,096 before 4.1.
     ///
-    /// Above 8,192 bytes, `Client::connect` fails at once with this error. A reconnect keeps trying.
+    /// Above 8,192 bytes, `Client::connect` fails with this error and makes no further attempt. A reconnect keeps trying.
     LoginProbablyTooLarge {
         /// The size of the login frame in bytes, including the client properties.
         size: usize,

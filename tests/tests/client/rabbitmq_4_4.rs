@@ -73,17 +73,16 @@ async fn a_listing_keeps_below_the_limit_on_replies() {
     assert_eq!(client.metrics().reconnects, 0);
 }
 
+/// With two of the largest messages under way, an ack would exceed the limit.
 #[tokio::test(start_paused = true)]
 async fn concurrent_gets_keep_below_the_limit_on_replies() {
     let broker = start_broker().await;
     let (client, _) = client_of(&broker).await;
     declare(&client, [queue("scans", Classic)]).await;
-    fill(&client, "scans", [6 << 20; 8]).await;
+    fill(&client, "scans", [100, 16 << 20, 16 << 20, 16 << 20]).await;
 
-    let got = join_all([(); 8].map(|()| client.get("scans"))).await;
-    for delivery in got {
-        delivery.unwrap().unwrap().ack();
-    }
+    let get_and_ack = async |()| _ = client.get("scans").await.unwrap().unwrap().ack();
+    join_all([(); 4].map(get_and_ack)).await;
     sleep(Duration::from_secs(1)).await;
     assert_eq!(client.queue_length("scans").await.unwrap(), 0);
     assert_eq!(client.metrics().reconnects, 0);

@@ -44,7 +44,8 @@ async fn server_properties_and_agreed_limits(broker: &'static Broker) {
         negotiated.frame_max,
         negotiated.heartbeat,
     );
-    assert_eq!(tuned, (2047, 131_072, 60));
+    let channel_max = if broker.series() == "4.4" { 256 } else { 2047 };
+    assert_eq!(tuned, (channel_max, 131_072, 60));
     connection.close().await.unwrap();
 
     // The smaller limit applies.

@@ -35,7 +35,7 @@ const KNOWN: [Known; 5] = [
         before: "the replies wait until the client reads them",
         now: "connection.close 506 once a channel has 4,000 unwritten replies, or as many bytes \
             as the larger of 32 MiB and twice max_message_size; unacked messages are requeued",
-        remedy: "have at most two gets under way on a channel, or use a consumer, whose \
+        remedy: "have one get at a time under way on a channel, or use a consumer, whose \
             deliveries do not count",
     },
     Known {

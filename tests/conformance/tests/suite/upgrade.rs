@@ -237,7 +237,7 @@ async fn the_changes_from_4_3_to_4_4_have_remedies() {
         ("answer:x-stream-max-segment-size-bytes", "tried", "406", "4,096 or more", &["small"]),
         ("order:x-opt-delivery-time", "tried", "consumer A gets m2", "this header", &["jobs"]),
         ("header:decimal-in-stream", "known", "without", "string", &["large", "small"]),
-        ("answer:pending-replies", "known", "connection.close 506", "two gets", &[]),
+        ("answer:pending-replies", "known", "connection.close 506", "one get", &[]),
         ("answer:changed-permissions", "known", "connection.close 320", "reconnect", &[]),
         ("answer:channel-max", "tried", "up to 256 channels", "raise channel_max", &[]),
         ("answer:cc-keys", "tried", "the limit is 64", "at most 64 keys", &[]),

@@ -156,8 +156,8 @@ async fn a_header_does_not_make_a_stream(stage: Stage) {
 
 async fn retention_that_overtakes_a_reader_is_reported(stage: Stage) {
     let queue = Queue::with(stage, Stream, |it| {
-        it.max_length_bytes(4000)
-            .argument("x-stream-max-segment-size-bytes", 1000)
+        it.max_length_bytes(8192)
+            .argument("x-stream-max-segment-size-bytes", 4096)
     })
     .await;
     let (client, mut events) = queue.client_with_events().await;
