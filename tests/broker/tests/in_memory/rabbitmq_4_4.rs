@@ -344,3 +344,15 @@ async fn the_refusal_of_a_wrong_x_match_cuts_a_long_value() {
         assert!(format!("{error:#}").contains(&text), "{error:#}");
     }
 }
+
+#[tokio::test]
+async fn the_refusal_of_a_wrong_x_match_cuts_a_text_in_a_list_sooner() {
+    let broker = start(Version::V4_4).await;
+    let items = amqp_codec::Array::from_iter([amqp_codec::Value::I32(1), "a".repeat(21).into()]);
+    let binding = Binding::queue("orders").to("amq.match");
+    let binding = binding.argument("x-match", items);
+    let error = publisher(&broker).await.bind(binding).await.unwrap_err();
+
+    let text = format!("{{longstr,<<\"{}\"...>>}}]", "a".repeat(20));
+    assert!(format!("{error:#}").contains(&text), "{error:#}");
+}

@@ -8,7 +8,7 @@ use super::gauge::Gauge;
 use super::held::QueueId;
 use super::name::Name;
 use super::rules::Version;
-use super::value::{erlang_cut, type_name};
+use super::value::{erlang_to_depth, type_name};
 
 /// An exchange with the bindings that lead away from it.
 #[derive(Debug)]
@@ -258,7 +258,7 @@ fn with_timestamps_as_numbers<'t>(table: &'t Table<'_>, factor: u64) -> Table<'t
 fn invalid_match(arguments: &Table<'_>, version: Version) -> Refusal {
     let value: Value<'_> = arguments.get("x-match").unwrap_or(Value::Void);
     let kind = type_name(&value);
-    let shown = erlang_cut(&value, version.rules().shown_match_max);
+    let shown = erlang_to_depth(&value, version.rules().shown_match_depth);
     Refusal::precondition(match value {
         Value::LongStr(_) => format!(
             "Invalid x-match field value {shown}; expected all, any, all-with-x, or any-with-x"

@@ -88,8 +88,8 @@ pub(crate) struct NodeRules {
     pub(super) reply_addresses_max: usize,
     /// The argument `x-name-prefix` begins the name of a server-named queue.
     pub(super) takes_name_prefix: bool,
-    /// How many characters of a wrong `x-match` its refusal shows.
-    pub(super) shown_match_max: usize,
+    /// The depth to which Erlang prints a wrong `x-match` in its refusal.
+    pub(super) shown_match_depth: usize,
     /// After a consumer timeout, the consumer ends when the client has not answered basic.cancel
     /// for this time. A broker with such a time has the capability `accept_consumer_cancel_ok`.
     pub(crate) cancel_ok_timeout: Option<Duration>,
@@ -192,7 +192,7 @@ const NODE_4_0: NodeRules = NodeRules {
     copies_max: usize::MAX,
     reply_addresses_max: usize::MAX,
     takes_name_prefix: false,
-    shown_match_max: usize::MAX,
+    shown_match_depth: usize::MAX,
     cancel_ok_timeout: None,
     names_timeout: true,
     transaction_messages_max: usize::MAX,
@@ -261,7 +261,7 @@ const NODE_4_4: NodeRules = NodeRules {
     copies_max: 64,
     reply_addresses_max: 2,
     takes_name_prefix: true,
-    shown_match_max: 36,
+    shown_match_depth: 10,
     cancel_ok_timeout: Some(Duration::from_secs(10)),
     names_timeout: false,
     ..NODE_4_3

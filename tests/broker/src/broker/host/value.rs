@@ -82,31 +82,41 @@ pub(super) fn shown(value: &Value<'_>) -> String {
 
 /// A value in Erlang's notation.
 pub(super) fn erlang(value: &Value<'_>) -> String {
-    let typed = |value: &Value<'_>| format!("{},{}", type_name(value), erlang(value));
+    erlang_to_depth(value, usize::MAX)
+}
+
+/// Like [`erlang`], but cuts each text as Erlang does at this depth. Each step into a list or a
+/// tuple, or along one, takes a level.
+pub(super) fn erlang_to_depth(value: &Value<'_>, depth: usize) -> String {
+    let typed = |value: &Value<'_>, levels: usize| {
+        let shown = erlang_to_depth(value, depth.saturating_sub(levels));
+        format!("{},{shown}", type_name(value))
+    };
     match value {
-        Value::LongStr(bytes) | Value::Bytes(bytes) => binary(bytes.as_bytes()),
+        Value::LongStr(bytes) | Value::Bytes(bytes) => binary_to_depth(bytes.as_bytes(), depth),
         Value::F32(number) => format!("{:?}", f64::from(*number)),
         Value::F64(number) => format!("{number:?}"),
         Value::Timestamp(seconds) => seconds.to_string(),
         Value::Decimal(decimal) => format!("{{{},{}}}", decimal.scale, decimal.value),
-        Value::Array(items) => tuples(items.iter().map(|item| typed(&item))),
-        Value::Table(entries) => {
-            let entries = entries.iter();
-            tuples(entries.map(|(key, it)| format!("{},{}", binary(key.as_bytes()), typed(&it))))
+        Value::Array(items) => {
+            let items = items.iter().zip(3..);
+            tuples(items.map(|(item, levels)| typed(&item, levels)))
         }
+        Value::Table(entries) => tuples(entries.iter().zip(4..).map(|((key, value), levels)| {
+            format!("{},{}", binary(key.as_bytes()), typed(&value, levels))
+        })),
         _ => plain(value),
     }
 }
 
-/// Like [`erlang`], but cuts a text after so many characters.
-pub(super) fn erlang_cut(value: &Value<'_>, characters: usize) -> String {
-    let text = value
-        .as_bytes()
-        .and_then(|bytes| str::from_utf8(bytes).ok());
+/// Each level but the last is worth four characters.
+fn binary_to_depth(bytes: &[u8], depth: usize) -> String {
+    let characters = depth.saturating_sub(1).saturating_mul(4);
+    let text = str::from_utf8(bytes).ok();
     let start = text.and_then(|text| text.get(..text.char_indices().nth(characters)?.0));
     match start.map(|start| binary(start.as_bytes())) {
         Some(shown) => format!("{}...>>", shown.strip_suffix(">>").unwrap_or(&shown)),
-        None => erlang(value),
+        None => binary(bytes),
     }
 }
 
