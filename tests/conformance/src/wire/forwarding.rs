@@ -104,5 +104,7 @@ pub(crate) fn is_rabbitmq(start: &connection::Start<'_>) -> bool {
 
 /// Whether RabbitMQ quotes an override, as it does if a second declaration has other arguments.
 pub(crate) fn is_quoted_in(reply_text: &str) -> bool {
+    let is_about_strategy = reply_text.contains(&format!("arg '{DEAD_LETTER_STRATEGY}'"));
     reply_text.contains(&format!(".{NOWHERE}'"))
+        || is_about_strategy && reply_text.contains("'at-most-once'")
 }

@@ -178,6 +178,7 @@ async fn no_command_gives_a_policy_anything_to_forward() {
         "compare --like=SERIES --seed=0 --sequences=8 --accept-known --without=transient-queues",
         // RabbitMQ quotes the override when it refuses the second declaration.
         "compare --like=SERIES --generator=0.1.7 --seed=120 --steps=1,27 --only=alternate-exchange",
+        "compare --like=SERIES --seed=499 --steps=29 --only=quorum,x-dead-letter-strategy",
     ];
     assert_nothing_is_forwarded(definition, &commands).await;
 }
