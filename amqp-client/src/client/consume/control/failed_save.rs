@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use super::Control;
+use crate::boxed::Boxed;
 use crate::client::consume::delivery::{Received, Verdict};
 use crate::client::consume::shared_state::Unsaved;
 use crate::client::consume::state::Occasion;
@@ -43,16 +44,21 @@ impl<'d> Control<'d> {
         FailedSave::of(self, received, saving)
     }
 
-    async fn replace_by_copy(self, received: &Received) -> Saving {
-        let queue = received.queue();
-        let mut unsaved = VecDeque::from([Unsaved::new(&received.message, queue)]);
-        let limit = received.limit();
-        let saving = own_channel::save_silently(&received.client, queue, &mut unsaved, &limit);
-        let saving = saving.await;
-        if unsaved.is_empty() {
-            self.delivery.settle_by(Verdict::Requeue, |_| true);
-        }
-        saving
+    fn replace_by_copy<'r>(self, received: &'r Received) -> Boxed<'r, Saving>
+    where
+        Self: 'r,
+    {
+        Box::pin(async move {
+            let queue = received.queue();
+            let mut unsaved = VecDeque::from([Unsaved::new(&received.message, queue)]);
+            let limit = received.limit();
+            let saving = own_channel::save_silently(&received.client, queue, &mut unsaved, &limit);
+            let saving = saving.await;
+            if unsaved.is_empty() {
+                self.delivery.settle_by(Verdict::Requeue, |_| true);
+            }
+            saving
+        })
     }
 }
 
