@@ -230,17 +230,26 @@ async fn channels(mut actor: Actor, connection: Connection, who: Who) {
         if !connection.is_open() {
             break;
         }
+        let began = tokio::time::Instant::now();
+        let deadline = actor.world.plan.deadlines.rpc;
+        // Without a free number, the call first waits for a channel that is closing.
+        let is_full = connection.open_channels() == usize::from(actor.world.plan.channel_max);
+        let limit = if is_full { 2 * deadline } else { deadline };
         let opening = connection.open_channel();
         let what = format!("{}: open channel", who.connection);
-        let channel = match actor
-            .risky(what, actor.world.plan.deadlines.rpc, opening)
-            .await
-        {
+        let channel = match actor.risky(what, limit, opening).await {
             Some(Ok(channel)) => channel,
             Some(Err(error)) => {
-                if error.kind() == ErrorKind::Timeout {
-                    actor.world.truth().connections[who.connection].open_timed_out_at =
-                        Some(tokio::time::Instant::now());
+                let has_waited_in_vain = is_full && began.elapsed() >= deadline;
+                {
+                    let mut truth = actor.world.truth();
+                    let timed_out_at = &mut truth.connections[who.connection].open_timed_out_at;
+                    // The close of an open that has timed out can be as late as that open.
+                    if error.kind() == ErrorKind::Timeout
+                        || has_waited_in_vain && timed_out_at.is_some()
+                    {
+                        *timed_out_at = Some(tokio::time::Instant::now());
+                    }
                 }
                 who.explain_error(&actor.world, "opening a channel", &error);
                 continue;
