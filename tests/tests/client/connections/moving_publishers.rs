@@ -250,7 +250,8 @@ async fn no_publish_waits_over_a_second_for_a_connection_that_is_refused_or_slow
         assert!(events.count() < 25);
 
         is_faulty.store(false, Ordering::SeqCst);
-        sleep(330 * SECOND).await;
+        // The longest pause can follow a slow attempt that has just begun.
+        sleep(400 * SECOND).await;
         account.broker.clients()[0].stop_reading();
         let publisher = client.publisher().deadline(SECOND);
         publisher
