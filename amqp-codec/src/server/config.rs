@@ -198,11 +198,15 @@ impl Config {
         ServerHandshake::new()
             .properties(self.server_properties.as_borrowed())
             .mechanisms(&self.mechanisms)
-            .tune(Tune {
-                channel_max: self.channel_max,
-                frame_max: self.frame_max,
-                heartbeat: self.heartbeat,
-            })
+            .tune(self.proposal())
+    }
+
+    pub(super) fn proposal(&self) -> Tune {
+        Tune {
+            channel_max: self.channel_max,
+            frame_max: self.frame_max,
+            heartbeat: self.heartbeat,
+        }
     }
 
     /// The limits of decoding during the handshake, until tune-ok.

@@ -138,6 +138,15 @@ impl Life {
         )
     }
 
+    /// Whether a close has begun that can free the number.
+    pub(super) fn is_closing(self) -> bool {
+        use Life::*;
+        match self {
+            OpeningToClose | Draining | AwaitingCommit | Closing | Crossed | CrossedInDoubt => true,
+            Opening | OpeningInUse | Open | Reserved | Free => false,
+        }
+    }
+
     /// Whether the channel has ended for the program.
     pub(super) fn has_ended(self) -> bool {
         !self.is_running() && !self.is_opening()

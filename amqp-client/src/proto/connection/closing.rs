@@ -46,15 +46,12 @@ impl<P: PublishData> Connection<P> {
     /// Of the channels that are closing, the one whose number will probably be free first.
     pub(crate) fn closing_channel(&self) -> Option<ChannelId> {
         let channels = self.channels.iter().flatten();
-        channels
-            .filter(|channel| channel.is_closing())
-            .min_by_key(|channel| {
-                (
-                    channel.wait_before_close(&self.shared).is_some(),
-                    channel.id.incarnation,
-                )
-            })
-            .map(|channel| channel.id)
+        let closing = channels.filter(|channel| channel.is_closing());
+        let first = closing.min_by_key(|channel| {
+            let has_to_wait = channel.wait_before_close(&self.shared).is_some();
+            (has_to_wait, channel.id.incarnation)
+        });
+        first.map(|channel| channel.id)
     }
 
     pub(super) fn close_if_drained(&mut self, now: Instant) {

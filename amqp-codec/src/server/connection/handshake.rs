@@ -10,7 +10,7 @@ use super::sending::put_any;
 use super::{Connection, Phase, put};
 use crate::frame::FRAME_MIN_SIZE;
 use crate::link::handshake::{Negotiated, ServerStep};
-use crate::link::{Input, InputFrame};
+use crate::link::{Input, InputFrame, TuneError, tune};
 use crate::server::fault::Fault;
 use crate::server::{Decision, Ended, Event, Login, Quirk};
 use crate::{Frame, Method, MethodId, ProtocolHeader, ReplyCode, connection};
@@ -99,28 +99,33 @@ impl<D> Connection<D> {
         }
 
         let frame_min = config.frame_min.max(FRAME_MIN_SIZE);
-        let (field, value, max) = match tune_ok.frame_max {
-            value if (1..frame_min).contains(&value) => {
-                return Some(format!(
-                    "negotiated frame_max = {value} is lower than the minimum allowed value ({frame_min})"
-                ));
-            }
-            value if exceeds(value, config.frame_max) => ("frame_max", value, config.frame_max),
-            _ => (
-                "channel_max",
-                tune_ok.channel_max.into(),
-                config.channel_max.into(),
-            ),
+        let asked = tune_ok.frame_max;
+        if (1..frame_min).contains(&asked) {
+            return Some(format!(
+                "negotiated frame_max = {asked} is lower than the minimum allowed value ({frame_min})"
+            ));
+        }
+
+        // If both limits are wrong, RabbitMQ names `frame_max`.
+        let proposed = config.proposal();
+        let only_frame_max = connection::TuneOk {
+            channel_max: proposed.channel_max,
+            ..tune_ok
+        };
+        let checked = tune::check(proposed, only_frame_max).and(tune::check(proposed, tune_ok));
+        let Err(TuneError::Answer {
+            field, value, max, ..
+        }) = checked
+        else {
+            return None;
         };
         let remark = match (field, value) {
             ("channel_max", 0) => " (no limit)",
             _ => "",
         };
-        exceeds(value, max).then(|| {
-            format!(
-                "negotiated {field} = {value}{remark} is higher than the maximum allowed value ({max})"
-            )
-        })
+        Some(format!(
+            "negotiated {field} = {value}{remark} is higher than the maximum allowed value ({max})"
+        ))
     }
 
     fn apply(&mut self, tune_ok: connection::TuneOk) {
@@ -166,11 +171,6 @@ impl<D> Connection<D> {
         self.outgoing.seal();
         self.finish();
     }
-}
-
-/// Whether a limit is above the proposed one. For both, 0 means no limit.
-fn exceeds(limit: u32, proposed: u32) -> bool {
-    proposed != 0 && (limit == 0 || limit > proposed)
 }
 
 /// Commands of the handshake.

@@ -38,6 +38,16 @@ fn put(queue: &Queue, body: &'static str, headers: Table<'_>) -> bool {
     queue.put_message(message)
 }
 
+/// The oldest message of the stream `events`.
+async fn first_event(broker: &Broker) -> amqp_client::Delivery {
+    let connection = connect(broker, "reader").await;
+    let channel = connection.open_channel().await.unwrap();
+    let consume = Consume::new("events")
+        .prefetch(1)
+        .stream_offset(StreamOffset::First);
+    next(&mut channel.consume(consume).await.unwrap()).await
+}
+
 /// The milliseconds from 1970 until so many minutes from now.
 fn in_minutes(minutes: u32) -> i64 {
     let time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap() + MINUTE * minutes;
@@ -148,15 +158,7 @@ async fn a_stream_begins_at_its_initial_offset() {
                 .put("tea")
         );
 
-        let channel = connect(&broker, "reader")
-            .await
-            .open_channel()
-            .await
-            .unwrap();
-        let consume = Consume::new("events")
-            .prefetch(1)
-            .stream_offset(StreamOffset::First);
-        let delivery = next(&mut channel.consume(consume).await.unwrap()).await;
+        let delivery = first_event(&broker).await;
         assert_eq!(
             delivery.header("x-stream-offset"),
             Some(Value::I64(expected))
@@ -212,15 +214,7 @@ async fn a_stream_drops_decimals_at_any_depth() {
     let stream = declare(&broker, "events", "stream", table! {}).unwrap();
     assert!(put(&stream, "tea", headers));
 
-    let channel = connect(&broker, "reader")
-        .await
-        .open_channel()
-        .await
-        .unwrap();
-    let consume = Consume::new("events")
-        .prefetch(1)
-        .stream_offset(StreamOffset::First);
-    let delivery = next(&mut channel.consume(consume).await.unwrap()).await;
+    let delivery = first_event(&broker).await;
     let headers = delivery.headers().unwrap();
     assert!(headers.eq_as_map(&expected), "{headers:?}");
 }

@@ -52,7 +52,8 @@ impl<S: Subscriber> VirtualHost<S> {
         let queue = self.usable(client, name)?;
         check_consumer(self.subject(name), queue, consume, prefetch)?;
         self.check_available(queue, "consume")?;
-        let (id, unix_time) = (queue.id, self.clock.unix_time(now));
+        let id = queue.id;
+        let unix_time = self.clock.unix_time(now);
         if let Some(queue) = self.queues.get_mut(&id) {
             let rules = queue.settings.rules;
             let timeout = arguments

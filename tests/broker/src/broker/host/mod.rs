@@ -167,13 +167,8 @@ impl<S: Subscriber> VirtualHost<S> {
             return Err(Refusal::precondition(text));
         }
         let mut unknown = self.policies.add(policy)?;
-        unknown.retain(|key| {
-            !self
-                .version
-                .rules()
-                .idle_policy_keys
-                .contains(&key.as_str())
-        });
+        let idle_keys = self.version.rules().idle_policy_keys;
+        unknown.retain(|key| !idle_keys.contains(&key.as_str()));
         Ok(unknown)
     }
 
